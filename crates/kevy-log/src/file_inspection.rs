@@ -10,7 +10,7 @@ use crate::Disk;
 use bytes::{Buf, BytesMut};
 use kevy_proto::log::{
     Entries, Entry, FileKind, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
-    decode_frame, judge_fault,
+    decode_frame, is_preallocated, judge_fault,
 };
 use std::io;
 
@@ -23,7 +23,7 @@ pub struct FileInspection {
     pub kind: FileKind,
     /// The number in the file's name.
     pub number: u64,
-    /// The file's length in bytes.
+    /// The file's length in bytes. If its frames are intact, preallocated zeros after them do not count.
     pub bytes: u64,
     /// The range of log positions that the intact frames cover. In a snapshot, the positions refer only to that file.
     pub positions: (u64, u64),
@@ -283,6 +283,10 @@ impl FileReader {
             }
             return;
         };
+        if self.is_last && is_preallocated(&self.bytes) {
+            self.found.bytes = self.offset;
+            return;
+        }
         self.found.behind = count_behind(&self.bytes, position);
         let verdict = judge_fault(&self.bytes, position);
         if self.is_last && verdict == Verdict::TornTail {

@@ -108,10 +108,10 @@ impl FileDisk {
                 self.note_named(name);
             }
             DiskAction::Cut { length } => {
-                expand_in_place(&self.directory, name)?;
-                let file = OpenOptions::new().write(true).open(path())?;
-                file.set_len(length)?;
-                file.sync_all()?;
+                let open = self.opened(name, false)?;
+                open.file.set_len(length)?;
+                open.is_dirty = false;
+                open.file.sync_all()?;
             }
             DiskAction::Remove if name.ends_with('/') => fs::remove_dir(path())?,
             DiskAction::Remove => match fs::remove_file(path()) {

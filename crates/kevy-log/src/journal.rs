@@ -239,6 +239,12 @@ impl Journal {
     /// Keeps segments well below the file size limit `largest_bytes`, because a full segment keeps growing while it is synced.
     pub fn limit_files(&mut self, largest_bytes: u64) {
         self.segment_bytes = (largest_bytes / 4).clamp(SHORTEST_SEGMENT_BYTES, SEGMENT_BYTES);
+        self.writer.set_segment_bytes(self.segment_bytes);
+    }
+
+    /// Replaces [`FEWEST_ZEROS`](crate::FEWEST_ZEROS), so that the short logs of a simulation get zeros too.
+    pub fn set_fewest_zeros(&mut self, count: u64) {
+        self.writer.set_fewest_zeros(count);
     }
 
     /// Changes when the log is synced.
@@ -331,24 +337,22 @@ impl Journal {
     }
 
     fn on_segment(&mut self, operation: Operation) -> DiskOperation {
-        let (Operation::Write { segment, .. } | Operation::Sync { segment }) = operation;
+        let (Operation::Write { segment, .. }
+        | Operation::Sync { segment }
+        | Operation::Truncate { segment, .. }) = operation;
         if self.segment_file.0 != segment {
             let shard = self.config.manifest.shard;
             self.segment_file = (segment, self.config.files.segment(shard, segment).into());
         }
+        let (task, action) = match operation {
+            Operation::Write { offset, bytes, .. } => {
+                (DiskTask::LogWrite, DiskAction::Write { offset, bytes })
+            }
+            Operation::Sync { .. } => (DiskTask::LogSync, DiskAction::Sync),
+            Operation::Truncate { length, .. } => (DiskTask::LogSync, DiskAction::Cut { length }),
+        };
         let file = Arc::clone(&self.segment_file.1);
-        match operation {
-            Operation::Write { offset, bytes, .. } => DiskOperation {
-                task: DiskTask::LogWrite,
-                file,
-                action: DiskAction::Write { offset, bytes },
-            },
-            Operation::Sync { .. } => DiskOperation {
-                task: DiskTask::LogSync,
-                file,
-                action: DiskAction::Sync,
-            },
-        }
+        DiskOperation { task, file, action }
     }
 
     #[inline]

@@ -87,4 +87,5 @@ pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
 pub(crate) use texts::read_layout;
 pub use writer::long_frames::LongFrame;
+pub use writer::preallocation::FEWEST_ZEROS;
 pub use writer::{RETRY_AFTER, SyncPolicy};

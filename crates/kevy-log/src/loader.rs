@@ -22,7 +22,8 @@ use super::piece::{LoadProgress, Piece, TornTail};
 use super::pieces::Joiner;
 use bytes::{Buf, BytesMut};
 use kevy_proto::log::{
-    FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict, decode_frame, judge_fault,
+    FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict, decode_frame,
+    is_preallocated, judge_fault,
 };
 use kevy_proto::replication::Position;
 use std::sync::Arc;
@@ -119,6 +120,18 @@ impl Loader {
             offset: self.reader.offset + self.reader.bytes.len() as u64,
             length: PIECE_BYTES,
         })
+    }
+
+    /// As [`Loader::next_piece`], for a log that is being written and has frames up to position `end`. Zeros may follow those, and
+    /// would look like damage if later frames were read after them.
+    pub fn next_piece_before(&self, end: u64) -> Option<Piece> {
+        let mut piece = self.next_piece()?;
+        if self.at + 1 == self.files.len() {
+            let start = (self.reader.header).map_or(self.end(), |header| header.position);
+            let length = SEGMENT_HEADER_BYTES as u64 + end.saturating_sub(start);
+            piece.length = PIECE_BYTES.min(length.saturating_sub(piece.offset) as usize);
+        }
+        Some(piece)
     }
 
     /// The last segment's file.
@@ -333,6 +346,9 @@ impl Loader {
         // A crash can tear only the last segment. Snapshots and earlier segments were synced, so a fault there is damage.
         if is_snapshot || !is_last || verdict != Verdict::TornTail {
             return Err(self.fault(offset, LoadReason::Damaged(fault)));
+        }
+        if is_preallocated(&self.reader.bytes) {
+            self.reader.bytes.clear();
         }
         let (file, _) = &self.files[self.at];
         self.torn = Some(TornTail {

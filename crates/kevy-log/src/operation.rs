@@ -38,7 +38,7 @@ impl DiskOperation {
 pub enum DiskTask {
     /// Writing frames to the log's last segment.
     LogWrite,
-    /// Syncing the log's last segment.
+    /// Syncing the log's last segment, or truncating it to its frames when it is closed.
     LogSync,
     /// Changing the set of files: creating a segment, replacing the manifest, or cleaning up after a crash.
     Files,

@@ -16,27 +16,36 @@ pub struct Piece {
     pub length: usize,
 }
 
-/// Where a crash has torn the log.
+/// What a crash has left after the last intact frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The last segment's file.
     pub file: Arc<str>,
     /// The file offset at which the intact frames end.
     pub offset: u64,
-    /// The torn bytes after `offset`, to be saved in a `.torn-*` file.
+    /// The torn bytes after `offset`, to be saved in a `.torn-*` file. There are none if only preallocated zeros follow.
     pub bytes: Bytes,
 }
 
 impl TornTail {
-    /// The operations that save the torn bytes to a `.torn-*` file, and then truncate the segment.
-    pub fn repairs(&self, unix_ms: i64) -> [DiskOperation; 2] {
-        let copy = format!("{}.torn-{unix_ms}", self.file).into();
-        let (task, length) = (DiskTask::Load, self.offset);
-        let steps = [
-            (copy, DiskAction::Replace(self.bytes.clone())),
-            (Arc::clone(&self.file), DiskAction::Cut { length }),
-        ];
-        steps.map(|(file, action)| DiskOperation { task, file, action })
+    /// The operation that saves the torn bytes to a `.torn-*` file, if there are any.
+    pub fn save(&self, unix_ms: i64) -> Option<DiskOperation> {
+        (!self.bytes.is_empty()).then(|| DiskOperation {
+            task: DiskTask::Load,
+            file: format!("{}.torn-{unix_ms}", self.file).into(),
+            action: DiskAction::Replace(self.bytes.clone()),
+        })
+    }
+
+    /// The operation that truncates the segment. It must follow [`TornTail::save`].
+    pub fn cut(&self) -> DiskOperation {
+        DiskOperation {
+            task: DiskTask::Load,
+            file: Arc::clone(&self.file),
+            action: DiskAction::Cut {
+                length: self.offset,
+            },
+        }
     }
 }
 

@@ -5,12 +5,14 @@
 //! unknown which bytes reached the disk, so they are written again.
 
 pub(crate) mod long_frames;
+pub(crate) mod preallocation;
 mod scheduling;
 mod switching;
 #[cfg(test)]
 mod tests;
 
 use super::frame_buffer::FrameBuffer;
+use super::journal::SEGMENT_BYTES;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::SEGMENT_HEADER_BYTES;
@@ -60,6 +62,13 @@ pub(crate) enum Operation {
         /// The number of the segment.
         segment: u64,
     },
+    /// Truncate the file and sync it, and report the result to [`LogWriter::handle_synced`].
+    Truncate {
+        /// The number of the segment.
+        segment: u64,
+        /// The new length of the file.
+        length: u64,
+    },
 }
 
 /// Appends entries to one shard's log.
@@ -74,6 +83,7 @@ pub(crate) struct LogWriter {
     /// Set from when the log goes on in a new segment until that segment's header is durable.
     switch: Option<switching::Switch>,
     long_frames: long_frames::LongFrames,
+    preallocation: preallocation::Preallocation,
     next_frame: FrameBuffer,
     /// The timestamp to record in the header of the open frame.
     timestamp: u64,
@@ -100,7 +110,6 @@ pub(crate) struct LogWriter {
     sync_after: Instant,
     /// Under `always`, nothing is written before this time, because the caller expects more entries for the next sync.
     gathers_until: Option<Instant>,
-
     /// The log must be synced up to here, whatever the policy.
     sync_up_to: u64,
     /// When to retry after a failed operation.
@@ -119,6 +128,7 @@ impl LogWriter {
             segment_start: position,
             switch: None,
             long_frames: long_frames::LongFrames::default(),
+            preallocation: preallocation::Preallocation::new(SEGMENT_BYTES),
             next_frame: FrameBuffer::default(),
             timestamp: 0,
             collecting_since: None,
@@ -133,7 +143,6 @@ impl LogWriter {
             syncs: 0,
             sync_after: now,
             gathers_until: None,
-
             sync_up_to: position,
             retry_at: None,
             has_failed_sync: false,
@@ -268,7 +277,7 @@ impl LogWriter {
 
     /// Whether the segment is durable to its end, so that the next can begin.
     pub(crate) fn has_drained(&self) -> bool {
-        self.roll_at == Some(self.synced) && self.writing.is_none() && self.syncing.is_none()
+        self.roll_at == Some(self.synced) && !self.awaits_disk() && !self.awaits_truncation()
     }
 
     /// Switches to the new `segment`, at the position that [`LogWriter::roll`] returned.
@@ -299,8 +308,8 @@ impl LogWriter {
     }
 
     pub(super) fn poll_write(&mut self, now: Instant) -> Option<Operation> {
-        if self.is_backing_off(now) || self.writing.is_some() || self.roll_at == Some(self.written)
-        {
+        let is_segment_written = self.roll_at == Some(self.written) || self.awaits_truncation();
+        if self.is_backing_off(now) || self.writing.is_some() || is_segment_written {
             return None;
         }
         if self.roll_at.is_none() {
@@ -314,7 +323,7 @@ impl LogWriter {
         Some(Operation::Write {
             segment,
             offset: SEGMENT_HEADER_BYTES as u64 + (self.written - start),
-            bytes,
+            bytes: self.preallocate(bytes),
         })
     }
 
@@ -376,6 +385,10 @@ impl LogWriter {
         if self.is_backing_off(now) || self.syncing.is_some() {
             return None;
         }
+        if self.awaits_truncation() {
+            (self.syncing, self.last_sync) = (Some(self.written), now);
+            return Some(self.truncate());
+        }
         let end = if self.switch.is_some() {
             self.end_of_switching_sync()?
         } else {
@@ -410,6 +423,7 @@ impl LogWriter {
             return;
         };
         (self.has_failed_sync, self.syncs) = (!succeeded, self.syncs + 1);
+        let was_truncation = self.preallocation.handle_synced(succeeded);
         if !succeeded {
             self.sync_up_to = self.sync_up_to.max(end);
             // The kernel may have dropped the pages it could not write, so rewrite everything since the last successful sync.
@@ -420,7 +434,8 @@ impl LogWriter {
             }
             return self.fail(now);
         }
-        self.switch.take_if(|_| self.synced >= self.segment_start);
+        // A switch ends with the first sync of the new segment. A truncation belongs to the previous one, even if that was durable.
+        (self.switch).take_if(|_| self.synced >= self.segment_start && !was_truncation);
         self.advance_synced(end);
         // Cancel the retry only if no frame is left to write. Otherwise a write may have failed after this fsync began.
         if self.written == self.roll_at.unwrap_or(self.sealed) {

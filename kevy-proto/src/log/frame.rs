@@ -145,6 +145,11 @@ pub fn judge_fault(bytes: &[u8], position: u64) -> Verdict {
     witness.map_or(Verdict::TornTail, |witness| Verdict::Damaged { witness })
 }
 
+/// Whether `bytes`, which follow the last frame of the last segment, are only the zeros that a server writes ahead of its frames.
+pub fn is_preallocated(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
+}
+
 /// Verifies consecutive frames from chunks of any size, without buffering them.
 #[derive(Debug)]
 pub struct FrameCheck {

@@ -44,7 +44,7 @@ pub use entry::{
 pub use entry::{Item, push_note};
 pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameCheck, FrameFault, Verdict, decode_frame, encode_frame,
-    encode_frame_of, judge_fault,
+    encode_frame_of, is_preallocated, judge_fault,
 };
 pub use label::{CAUSE_LABELS, LOAD_LABELS};
 pub use label::{LABEL, is_label, without_labels};

@@ -412,9 +412,10 @@ impl SimulatedDisk {
             DiskAction::Sync => self.sync(name).await?,
             DiskAction::Replace(bytes) => self.replace(name, &bytes).await?,
             DiskAction::Cut { length } => {
-                self.operate().await?;
-                let mut inner = self.inner.borrow_mut();
-                let file = inner.files.get_mut(name).ok_or(io::ErrorKind::NotFound)?;
+                let result = self.operate_with_syncs(1).await;
+                let Inner { rng, files, .. } = &mut *self.inner.borrow_mut();
+                let file = files.get_mut(name).ok_or(io::ErrorKind::NotFound)?;
+                result.inspect_err(|_| file.drop_dirty_pages(rng))?;
                 file.cut(length as usize);
             }
             DiskAction::Remove => {

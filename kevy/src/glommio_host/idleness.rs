@@ -75,8 +75,7 @@ impl Idleness {
         let (poller, is_idle) = &*self.pollers[self.own];
         if !has_events {
             is_idle.store(true, SeqCst);
-            let timeout = Timespec::try_from(timeout).unwrap_or_default();
-            if poll(&mut [PollFd::new(poller, PollFlags::IN)], Some(&timeout)) == Ok(0) {
+            if !await_readable(poller, timeout) {
                 return None;
             }
         }
@@ -110,12 +109,13 @@ pub(super) fn await_briefly(poller: &Poll, timeout: Duration) -> Option<Duration
     if timeout.is_zero() || timeout >= Duration::from_millis(1) {
         return Some(timeout);
     }
-    let (poller, timeout) = (
-        poller.registry().as_fd(),
-        Timespec::try_from(timeout).unwrap_or_default(),
-    );
-    (poll(&mut [PollFd::new(&poller, PollFlags::IN)], Some(&timeout)) != Ok(0))
-        .then_some(Duration::ZERO)
+    await_readable(poller.registry(), timeout).then_some(Duration::ZERO)
+}
+
+/// Sleeps until the epoll descriptor `poller` has events. Returns false if `timeout` has passed without any.
+fn await_readable(poller: &impl AsFd, timeout: Duration) -> bool {
+    let timeout = Timespec::try_from(timeout).unwrap_or_default();
+    poll(&mut [PollFd::new(poller, PollFlags::IN)], Some(&timeout)) != Ok(0)
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ use contention::Contention;
 use disk::GlommioDisk;
 use disk_thread::DiskThreads;
 use executor::Outstanding;
-use kevy_log::{DiskOperation, DiskTask};
+use kevy_log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::host::{
     ClientFitter, Clock, Event, HangUpProbe, Host, Load, Mesh, Peer, Received, Sent, Slot, Spread,
     Storage, Transport, WaitLimit,
@@ -142,6 +142,8 @@ pub(crate) struct GlommioHost {
     client_spin: Spin,
     /// How long to busy-poll for other shards' answers before sleeping.
     answer_spin: Spin,
+    /// How long to busy-poll while a sync of the log runs. Such waits are long for a lone writer, and must not shorten `client_spin`.
+    sync_spin: Spin,
     contention: Contention,
     pinning: Pinning,
     cores: usize,
@@ -151,6 +153,8 @@ pub(crate) struct GlommioHost {
     /// Decides when to pause briefly to batch requests. It is off with fewer cores than shards, where pausing shards would delay each
     /// other.
     moderation: Option<Moderation>,
+    /// As `moderation`, while a sync of the log runs. Few requests arrive then if all clients wait for that sync.
+    sync_moderation: Option<Moderation>,
     has_reported_stop: bool,
     shares_cores: bool,
     /// The last wait for events found no work ready, so the shard went idle.
@@ -197,6 +201,7 @@ impl GlommioHost {
             wakeups: Wakeups::default(),
             client_spin: Spin::new(parts.may_spin),
             answer_spin: Spin::new(parts.may_spin),
+            sync_spin: Spin::new(parts.may_spin),
             contention: Contention::of_this_thread(),
             // Pin this thread to its core only now, so that the helper threads started above do not inherit this thread's affinity.
             pinning: Pinning::new(parts.core),
@@ -204,6 +209,7 @@ impl GlommioHost {
             cores: parts.cores,
             spread: None,
             moderation: parts.may_spin.then(Moderation::new),
+            sync_moderation: parts.may_spin.then(Moderation::new),
             has_reported_stop: false,
             shares_cores: parts.shares_cores,
             has_slept: false,
@@ -380,7 +386,12 @@ impl Storage for GlommioHost {
         if let Some(syncer) = &mut self.syncer
             && let Some(file) = self.segment.to_sync(&operation)
         {
-            return syncer.sync(file);
+            let length = if let DiskAction::Cut { length } = operation.action {
+                Some(length)
+            } else {
+                None
+            };
+            return syncer.sync(file, length);
         }
         let Some(threads) = &mut self.disk_threads else {
             return debug_assert!(false, "a shard without files asks for {operation:?}");

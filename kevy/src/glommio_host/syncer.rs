@@ -27,8 +27,8 @@ pub(super) fn leave_core_of_shard() {
 /// How often the thread looks for pages to release. After each sync, that would delay the next.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A file to sync, and the handle that wakes the requesting shard.
-type Request = (Arc<File>, Bell);
+/// A file to sync, the length to truncate it to first, and the handle that wakes the requesting shard.
+type Request = (Arc<File>, Option<u64>, Bell);
 
 /// The process-wide fsync thread. It exits once this and every [`Syncer`] are dropped.
 #[derive(Debug, Default)]
@@ -93,8 +93,9 @@ impl SyncThread {
         let work = move || {
             leave_core_of_shard();
             let (mut cached, mut release_at) = (Cached::default(), Instant::now());
-            for (file, bell) in requested {
-                let result = file.sync_data();
+            for (file, length, bell) in requested {
+                let truncated = length.map_or(Ok(()), |length| file.set_len(length));
+                let result = truncated.and_then(|()| file.sync_data());
                 let mut slot = lock(&outcome.result);
                 *slot = Some(result);
                 outcome.has_result.store(true, SeqCst);
@@ -127,11 +128,11 @@ impl Syncer {
         })
     }
 
-    /// Asks the fsync thread to flush `file`, without waiting for it.
-    pub(crate) fn sync(&mut self, file: Arc<File>) {
+    /// Asks the fsync thread to flush `file`, without waiting for it. With a `length`, the file is truncated first.
+    pub(crate) fn sync(&mut self, file: Arc<File>, length: Option<u64>) {
         self.began = Some(self.outcome.taken.load(SeqCst));
         self.requests
-            .send((file, self.bell.clone()))
+            .send((file, length, self.bell.clone()))
             .expect("the thread outlives this");
     }
 
@@ -177,7 +178,7 @@ mod tests {
             (File::open("/dev/null"), false, 0),
             (tempfile::tempfile(), true, 1),
         ] {
-            shards[0].sync(file.unwrap().into());
+            shards[0].sync(file.unwrap().into(), None);
             assert!(shards[0].is_busy());
             let mut rung = Events::with_capacity(1);
             poll.poll(&mut rung, Some(Duration::from_mins(1))).unwrap();

@@ -21,6 +21,16 @@ const SHORTEST_SLEEP: Duration = Duration::from_micros(15);
 /// While busy-polling, the queues from other shards are checked this many times per `epoll_wait`, which is much more expensive.
 const MESH_LOOKS_PER_SPIN: u32 = 8;
 
+/// What a shard without work is waiting for. Each has a polling budget of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaited {
+    Clients,
+    /// The answers of other shards.
+    Answers,
+    /// The end of a sync of the log, or clients that come before it.
+    Sync,
+}
+
 impl GlommioHost {
     /// Collects network, disk and shutdown events, waiting for up to `timeout`. Returns whether there is work to do.
     pub(super) fn collect(
@@ -98,17 +108,18 @@ impl GlommioHost {
         let sleeps = patience.deadline > now
             && !self.outstanding.any()
             && self.contention.is_contended(now.nanos)
-            && self.moderation.as_mut().is_none_or(Moderation::skips_pause);
+            && (self.moderation_for(self.awaited(patience))).is_none_or(Moderation::skips_pause);
         sleeps.then_some(now)
     }
 
     /// Polls, pauses or sleeps until there is something to do.
     async fn idle(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<()> {
-        if self.pause(patience, events)? {
+        let awaited = self.awaited(patience);
+        if self.pause(awaited, patience, events)? {
             return Ok(());
         }
         let begin = Instant::now();
-        let (found, spun) = self.spin(patience, events)?;
+        let (found, spun) = self.spin(awaited, events)?;
         if found {
             return Ok(());
         }
@@ -119,33 +130,47 @@ impl GlommioHost {
             }
         }
         let waited = begin.elapsed();
-        self.spin_for(patience).slept(spun, waited);
+        self.spin_for(awaited).slept(spun, waited);
         Ok(())
     }
 
+    /// Whether file I/O other than a sync of the log is in flight.
     fn awaits_disk(&self) -> bool {
-        self.outstanding.any()
-            || self.disk_threads.as_ref().is_some_and(DiskThreads::is_busy)
-            || self.syncer.as_ref().is_some_and(Syncer::is_busy)
+        self.outstanding.any() || self.disk_threads.as_ref().is_some_and(DiskThreads::is_busy)
     }
 
-    fn spin_for(&mut self, patience: WaitLimit) -> &mut Spin {
+    #[inline]
+    fn awaited(&self, patience: WaitLimit) -> Awaited {
         if patience.expects_messages {
-            &mut self.answer_spin
+            Awaited::Answers
+        } else if self.syncer.as_ref().is_some_and(Syncer::is_busy) {
+            Awaited::Sync
         } else {
-            &mut self.client_spin
+            Awaited::Clients
+        }
+    }
+
+    fn spin_for(&mut self, awaited: Awaited) -> &mut Spin {
+        match awaited {
+            Awaited::Clients => &mut self.client_spin,
+            Awaited::Answers => &mut self.answer_spin,
+            Awaited::Sync => &mut self.sync_spin,
+        }
+    }
+
+    #[inline]
+    fn moderation_for(&mut self, awaited: Awaited) -> Option<&mut Moderation> {
+        match awaited {
+            Awaited::Clients | Awaited::Answers => self.moderation.as_mut(),
+            Awaited::Sync => self.sync_moderation.as_mut(),
         }
     }
 
     /// Busy-polls within the adaptive budget. Returns whether work was found, and the time spent.
-    fn spin(
-        &mut self,
-        patience: WaitLimit,
-        events: &mut Vec<Event>,
-    ) -> io::Result<(bool, Duration)> {
+    fn spin(&mut self, awaited: Awaited, events: &mut Vec<Event>) -> io::Result<(bool, Duration)> {
         let begin = self.clock.monotonic();
-        let budget = self.spin_for(patience).begin();
-        // Do not spin during file I/O: glommio's operations progress only when this task yields, and an fsync may need this core.
+        let budget = self.spin_for(awaited).begin();
+        // Do not spin during file I/O: glommio's operations progress only when this task yields, and a disk thread may need this core.
         if self.awaits_disk() {
             return Ok((false, Duration::ZERO));
         }
@@ -155,7 +180,7 @@ impl GlommioHost {
         let mut now = begin;
         while now - begin < budget {
             if self.mesh_speaks() || self.collect(Duration::ZERO, events)? {
-                self.spin_for(patience).found();
+                self.spin_for(awaited).found();
                 return Ok((true, now - begin));
             }
             now = self.clock.monotonic();
@@ -164,19 +189,27 @@ impl GlommioHost {
     }
 
     /// Sleeps briefly to let requests accumulate, if recent pauses have batched enough of them. Returns whether there is work to do.
-    fn pause(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<bool> {
-        let is_awaited = patience.expects_messages || self.awaits_disk();
-        let Some(moderation) = &mut self.moderation else {
+    fn pause(
+        &mut self,
+        awaited: Awaited,
+        patience: WaitLimit,
+        events: &mut Vec<Event>,
+    ) -> io::Result<bool> {
+        if self.moderation.is_none() || awaited == Awaited::Answers || self.awaits_disk() {
             return Ok(false);
-        };
+        }
         let now = self.clock.monotonic();
-        let is_awaited = is_awaited || patience.deadline <= now;
-        if is_awaited || !self.contention.is_contended(now.nanos) || !moderation.begin() {
+        let pauses = patience.deadline > now
+            && self.contention.is_contended(now.nanos)
+            && self.moderation_for(awaited).is_some_and(Moderation::begin);
+        if !pauses {
             return Ok(false);
         }
         std::thread::sleep(moderation::PAUSE);
         self.network.collect(Duration::ZERO, events)?;
-        moderation.gathered(events.len());
+        if let Some(moderation) = self.moderation_for(awaited) {
+            moderation.gathered(events.len());
+        }
         Ok(!events.is_empty())
     }
 

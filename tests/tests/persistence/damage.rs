@@ -4,7 +4,7 @@
 //!
 //! The same, at every byte, is tested without a process in `kevy_log`.
 
-use kevy_proto::log::{SegmentHeader, decode_frame};
+use kevy_proto::log::{SegmentHeader, decode_frame, is_preallocated};
 use kevy_tests::binary::repository;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
@@ -63,7 +63,7 @@ fn change(directory: &Path, file: &str, how: impl FnOnce(&mut Vec<u8>)) {
 fn frames(segment: &[u8]) -> Vec<usize> {
     let mut starts = Vec::new();
     let mut at = SEGMENT_HEADER;
-    while at + FRAME_HEADER <= segment.len() {
+    while at + FRAME_HEADER <= segment.len() && !is_preallocated(&segment[at..]) {
         starts.push(at);
         let length = segment[at + 4..at + 8].try_into().expect("four bytes");
         at += FRAME_HEADER + u32::from_le_bytes(length) as usize;
@@ -241,8 +241,8 @@ fn a_torn_tail_is_cut_and_kept_aside() {
             (last, &|bytes| bytes.truncate(bytes.len() - 1)),
             (last, &|bytes| bytes[last + 6] ^= 1),
             (last, &|bytes| bytes[last + FRAME_HEADER + 2] ^= 1),
-            (last, &|bytes| bytes[last..].fill(0)),
-            (bytes.len(), &|bytes| bytes.resize(bytes.len() + 4096, 0)),
+            (last, &|bytes| bytes[last..last + FRAME_HEADER].fill(0)),
+            (bytes.len(), &|bytes| bytes.extend([0, 0, 1].repeat(1000))),
         ];
         for (offset, how) in ways {
             let torn = copy(whole.path());

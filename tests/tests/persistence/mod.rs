@@ -3,5 +3,6 @@
 mod crashes;
 mod damage;
 mod durability;
+mod preallocation;
 mod restarts;
 mod slow_disk;

@@ -150,8 +150,8 @@ fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Diver
 /// Truncates an incomplete tail of the log, and syncs the rest, since the previous process may have died before syncing it.
 fn secure_tail(disk: &mut FileDisk, loader: &mut Loader, now: Now) -> KevyResult<()> {
     if let Some(torn) = loader.torn_tail() {
-        tracing::warn!("{torn}");
-        for repair in torn.repairs(now.unix.0) {
+        let save = torn.save(now.unix.0).inspect(|_| tracing::warn!("{torn}"));
+        for repair in save.into_iter().chain([torn.cut()]) {
             perform(disk, &repair.file, repair.action)?;
         }
     }
@@ -162,7 +162,7 @@ fn secure_tail(disk: &mut FileDisk, loader: &mut Loader, now: Now) -> KevyResult
 }
 
 fn report(loader: &Loader, shards: &[Shard]) -> OpenReport {
-    let torn = loader.torn_tail().into_iter();
+    let torn = (loader.torn_tail().into_iter()).filter(|torn| !torn.bytes.is_empty());
     OpenReport {
         keys: shards.iter().map(|shard| shard.keyspace.len()).sum(),
         read_bytes: loader.read_bytes(),

@@ -189,18 +189,21 @@ fn truncation_anywhere_in_the_last_two_frames_is_tolerated() {
 }
 
 #[test]
-fn zeros_at_the_end_of_the_log_are_a_torn_tail() {
+fn zeros_after_the_last_frame_are_preallocated_unless_other_bytes_follow() {
     let Sample { disk, starts } = sample();
     let mut zeros = disk.clone();
     let content = zeros.files.get_mut(&last()).unwrap();
     let whole = content.len();
     content.resize(whole + 5000, 0);
-    let state = inspect(&zeros).shards[0].files[2].state.clone();
-    let offset = whole as u64;
-    assert_eq!(state, FileState::Torn { offset });
+    assert_eq!(
+        inspect(&zeros).shards[0].files,
+        inspect(&disk).shards[0].files
+    );
     assert_eq!(load(&zeros), load(&disk));
     let mut filled = disk;
-    filled.files.get_mut(&last()).unwrap()[starts[1][2]..].fill(0);
+    let content = filled.files.get_mut(&last()).unwrap();
+    content[starts[1][2]..].fill(0);
+    content[whole - 1] = 1;
     check_torn(&filled, starts[1][2], &expected_before(4, 2));
 }
 

@@ -6,7 +6,7 @@ use crate::{DirectoryFault, Disk, DiskAction, FRAME_BYTES, LoadFault, LoadReason
 use bytes::{Buf, BytesMut};
 use kevy_proto::log::{
     FRAME_HEADER_BYTES, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
-    decode_frame, judge_fault,
+    decode_frame, is_preallocated, judge_fault,
 };
 use std::io::ErrorKind;
 
@@ -120,6 +120,7 @@ impl FrameReader {
         disk: &mut impl Disk,
     ) -> Result<Option<Frame<'_>>, DirectoryFault> {
         self.input.bytes.advance(std::mem::take(&mut self.lent));
+        let mut has_read_again = false;
         loop {
             let fault = match decode_frame(&self.input.bytes, self.position) {
                 Ok(frame) => {
@@ -147,11 +148,18 @@ impl FrameReader {
             if needs_more && self.input.fill(disk).await? {
                 continue;
             }
-            let is_end = self.input.bytes.is_empty()
-                || (self.may_be_torn
-                    && judge_fault(&self.input.bytes, self.position) == Verdict::TornTail);
-            return if is_end {
-                self.tear = (!self.input.bytes.is_empty()).then_some(fault);
+            let rest = &self.input.bytes;
+            if rest.is_empty() || (self.may_be_torn && is_preallocated(rest)) {
+                self.tear = None;
+                return Ok(None);
+            }
+            // A running server may have overwritten zeros with this frame after they were read.
+            if self.may_be_torn && !std::mem::replace(&mut has_read_again, true) {
+                self.input.end -= std::mem::take(&mut self.input.bytes).len() as u64;
+                continue;
+            }
+            return if self.may_be_torn && judge_fault(rest, self.position) == Verdict::TornTail {
+                self.tear = Some(fault);
                 Ok(None)
             } else {
                 Err(self.fault(LoadReason::Damaged(fault)))

@@ -61,8 +61,10 @@ impl Slowness {
 impl Journal {
     /// Whether the disk has been failing, hanging or slow for too long. Call this several times a second.
     pub fn poll_unhealthy(&mut self, now: Instant) -> bool {
-        let writing = Some(self.written()).filter(|at| *at < self.end());
-        let syncing = Some(self.synced()).filter(|_| self.writer.is_syncing());
+        // Frames that wait for the truncation of a segment do not count as a hanging write, because the truncation is timed as a sync.
+        let writing =
+            Some(self.written()).filter(|at| *at < self.end() && !self.writer.awaits_truncation());
+        let syncing = Some(self.writer.syncs()).filter(|_| self.writer.is_syncing());
         let health = &mut self.health;
         health
             .failing

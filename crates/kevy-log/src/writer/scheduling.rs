@@ -15,7 +15,8 @@ impl LogWriter {
 
     /// Whether new entries wait for more. Nothing that is written or was requested waits with them.
     fn is_gathering(&self) -> bool {
-        self.gathers_until.is_some() && self.written == self.synced && self.switch.is_none()
+        let is_closing_segment = self.is_rolling() || self.is_switching();
+        self.gathers_until.is_some() && self.written == self.synced && !is_closing_segment
     }
 
     /// Lets entries accumulate until `until`, or until [`LogWriter::end_gathering`].
@@ -52,6 +53,9 @@ impl LogWriter {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         if let Some(retry_at) = self.retry_at {
             return Some(retry_at);
+        }
+        if self.awaits_truncation() {
+            return self.syncing.is_none().then_some(self.last_sync);
         }
         let waits = self.written() > self.synced && self.syncing.is_none();
         let sync = match self.policy {

@@ -166,6 +166,31 @@ fn policy_always_syncs_at_once_and_batches_writes_during_the_sync() {
 }
 
 #[test]
+fn few_small_writes_under_always_extend_the_file() {
+    for (policy, entry_bytes, expected) in [
+        (SyncPolicy::Always, 100, 0..60),
+        (SyncPolicy::Always, 70_000, 2000..2001),
+        (SyncPolicy::EverySecond, 100, 2000..2001),
+    ] {
+        let (mut log, mut length, mut extensions) = (writer(policy), 0, 0);
+        for _ in 0..2000 {
+            log.append(at(0), 1, |out| out.resize(out.len() + entry_bytes, 1));
+            log.request_sync();
+            let Some(Operation::Write { offset, bytes, .. }) = log.poll_operation(at(0)) else {
+                panic!("nothing is written");
+            };
+            extensions += usize::from(offset + bytes.len() as u64 > length);
+            length = length.max(offset + bytes.len() as u64);
+            assert!(length <= 64 + 2 * (log.end() - BEGIN));
+            log.handle_written(true, at(0));
+            assert!(log.poll_operation(at(0)).is_some());
+            log.handle_synced(true, at(0));
+        }
+        assert!(expected.contains(&extensions), "{policy:?}: {extensions}");
+    }
+}
+
+#[test]
 fn policy_everysec_syncs_early_when_much_data_is_unsynced() {
     let mut log = writer(SyncPolicy::EverySecond);
     let write = |log: &mut LogWriter| {
@@ -340,6 +365,7 @@ fn entries_reported_as_durable_survive_any_crash() {
                         writes.push_back((offset as usize - 64, bytes));
                     }
                     Operation::Sync { .. } => syncs.push_back(cache.clone()),
+                    Operation::Truncate { .. } => panic!("no segment is closed"),
                 }
             }
             if rng.below(3) == 0

@@ -46,6 +46,8 @@ pub struct Tuning {
     pub always_batches_for_compute_only: bool,
     /// How many bytes of writes the backlog reserves for a replica that is in a full sync.
     pub sync_reserve_bytes: usize,
+    /// The fewest zeros that are worth writing ahead of the log's frames.
+    pub fewest_zeros: u64,
 }
 
 impl Tuning {
@@ -55,6 +57,7 @@ impl Tuning {
         compute_only_cost: 0,
         always_batches_for_compute_only: true,
         sync_reserve_bytes: 0,
+        fewest_zeros: 512,
     };
 }
 
@@ -65,6 +68,7 @@ impl Default for Tuning {
             compute_only_cost: 8,
             always_batches_for_compute_only: false,
             sync_reserve_bytes: kevy_proto::pacing::SYNC_RESERVE_BYTES,
+            fewest_zeros: kevy_log::FEWEST_ZEROS,
         }
     }
 }

@@ -38,6 +38,12 @@ pub enum Mutation {
     FixedUpstream,
     /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
     CountedOutsider,
+    /// A program that reads the replication stream counts as a member for `min_replicas_to_write`.
+    CountedReader,
+    /// An idle log does not record that its last frame is durable.
+    UnconfirmedFrame,
+    /// A segment keeps its preallocated zeros when it is closed.
+    UntruncatedSegment,
     /// A replica outside of a cluster does not store the members' addresses.
     ForgottenMembers,
     /// A replica delivers a message without waiting for the writes before it.
@@ -136,6 +142,11 @@ impl Env {
     #[inline]
     pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {
         self.injection.mutation == Some(mutation)
+    }
+
+    /// Whether the source of replication counts stream readers as members.
+    pub(crate) fn counts_readers(&self) -> bool {
+        self.is_mutant(Mutation::CountedReader)
     }
 
     /// Whether replication handshakes ignore epochs. This bug is chosen in the election's configuration.

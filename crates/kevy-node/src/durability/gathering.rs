@@ -12,10 +12,20 @@ use std::time::Duration;
 /// A wait lasts at most as long as the last sync, plus this for each client that it waits for.
 const WAIT_PER_CLIENT: Duration = Duration::from_micros(40);
 const LONGEST_WAIT: Duration = Duration::from_millis(2);
-/// The most syncs that begin without a wait after a useless one.
-const MOST_SKIPS: u32 = 255;
-/// After this many useful waits in a row, earlier useless ones are forgotten.
-const TRUSTED_STREAK: u32 = 16;
+/// A wait that gathers this many clients is useful even if others are still on their way. At such a rate the CPU time of frequent syncs
+/// limits the writes.
+const CROWD: u64 = 64;
+/// The most syncs that begin without a wait after useless ones.
+const MOST_SKIPS: u32 = 511;
+/// A useful wait earns one credit, up to this many. Earlier useless waits are then forgotten.
+const MOST_CREDIT: u32 = 16;
+/// The credit that a useless wait costs. Without enough, the next syncs begin at once.
+const PENALTY: u32 = 2;
+/// The credit with which waiting is tried again.
+const TRIAL_CREDIT: u32 = 2 * PENALTY;
+/// While syncs follow each other at once, most clients are on their way and are not counted. So the first wait of a trial expects this
+/// many times the counted number, after which all are known.
+const TRIAL_FACTOR: u64 = 4;
 
 /// How often clients of any shard have begun and have ceased to wait for the log.
 #[derive(Debug, Default)]
@@ -32,20 +42,21 @@ pub(super) struct Gathering {
     served: u64,
     /// How many more syncs begin without a wait.
     skips: u32,
-    /// The value for `skips` after the next useless wait.
+    /// The value for `skips` when the credit next runs out.
     backoff: u32,
-    /// The number of useful waits since the last useless one.
-    streak: u32,
+    credit: u32,
+    /// The next wait is the first of a trial.
+    is_trial: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
     Idle,
-    /// The next sync waits until the number of arrivals has reached this.
-    Waiting(u64),
-    /// All expected clients have come, and share the next or the running sync.
-    Complete,
+    /// The next sync waits until the number of arrivals, which was `from` at first, has reached `target`.
+    Waiting { from: u64, target: u64 },
+    /// All expected clients have come, and share the next or the running sync. The wait began at `from` arrivals.
+    Complete { from: u64 },
 }
 
 impl Waiters {
@@ -72,30 +83,41 @@ impl Gathering {
         took: Duration,
         now: Instant,
     ) -> Option<Instant> {
-        if std::mem::take(&mut self.phase) == Phase::Complete {
+        if let Phase::Complete { from } = std::mem::take(&mut self.phase) {
             // If clients came even during this sync, they write at their own pace, and would have come without the wait too.
-            self.judge(waiters.arrived() == self.served);
+            self.judge(from, waiters.arrived() == self.served);
         }
         let count = waiters.count();
         if count < 2 || self.skips > 0 {
             self.skips = self.skips.saturating_sub(1);
             return None;
         }
-        self.phase = Phase::Waiting(self.served + count);
-        Some(now + (took + WAIT_PER_CLIENT.saturating_mul(count as u32)).min(LONGEST_WAIT))
+        let factor = if std::mem::take(&mut self.is_trial) {
+            TRIAL_FACTOR
+        } else {
+            1
+        };
+        let expected = count * factor;
+        self.phase = Phase::Waiting {
+            from: waiters.arrived(),
+            target: self.served + expected,
+        };
+        Some(now + (took + WAIT_PER_CLIENT.saturating_mul(expected as u32)).min(LONGEST_WAIT))
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self.phase, Phase::Waiting(_))
+        matches!(self.phase, Phase::Waiting { .. })
     }
 
     /// Whether the wait has just ended, because all clients are back.
     #[inline]
     pub(super) fn poll_complete(&mut self, waiters: &Waiters) -> bool {
-        let is_complete =
-            matches!(self.phase, Phase::Waiting(target) if waiters.arrived() >= target);
+        let Phase::Waiting { from, target } = self.phase else {
+            return false;
+        };
+        let is_complete = waiters.arrived() >= target;
         if is_complete {
-            self.phase = Phase::Complete;
+            self.phase = Phase::Complete { from };
         }
         is_complete
     }
@@ -103,23 +125,24 @@ impl Gathering {
     /// Records that a sync begins.
     pub(super) fn handle_sync(&mut self, waiters: &Waiters) {
         self.served = waiters.arrived();
-        if self.is_waiting() {
+        if let Phase::Waiting { from, .. } = self.phase {
             self.phase = Phase::Idle;
-            self.judge(false);
+            self.judge(from, false);
         }
     }
 
-    fn judge(&mut self, was_useful: bool) {
-        self.streak = if was_useful {
-            self.streak.saturating_add(1)
+    /// Judges the wait that began at `from` arrivals, and that `has_all` clients or not.
+    fn judge(&mut self, from: u64, has_all: bool) {
+        if has_all || self.served - from >= CROWD {
+            self.credit = (self.credit + 1).min(MOST_CREDIT);
+            if self.credit == MOST_CREDIT {
+                self.backoff = 0;
+            }
+        } else if let Some(credit) = self.credit.checked_sub(PENALTY) {
+            self.credit = credit;
         } else {
-            0
-        };
-        if !was_useful {
-            self.skips = self.backoff;
-            self.backoff = (2 * self.backoff + 1).min(MOST_SKIPS);
-        } else if self.streak >= TRUSTED_STREAK {
-            self.backoff = 0;
+            (self.skips, self.credit, self.is_trial) = (self.backoff, TRIAL_CREDIT, true);
+            self.backoff = (8 * self.backoff + 7).min(MOST_SKIPS);
         }
     }
 }
@@ -128,12 +151,12 @@ impl Gathering {
 mod tests {
     use super::*;
 
-    /// Runs 1,000 syncs, and counts those after which the next one waits. `back` of the answered clients return at once, and `late` new
+    /// Runs 10,000 syncs, and counts those after which the next one waits. `back` of the answered clients return at once, and `late` new
     /// ones come during each sync.
     fn waits(clients: u64, back: impl Fn(u64) -> u64, late: u64) -> usize {
         let (mut gathering, waiters, mut count) = (Gathering::default(), Waiters::default(), 0);
         waiters.add(clients, 0);
-        for _ in 0..1000 {
+        for _ in 0..10_000 {
             let answered = waiters.count();
             gathering.handle_sync(&waiters);
             waiters.add(late, 0);
@@ -152,13 +175,33 @@ mod tests {
     fn each_sync_waits_for_clients_that_come_back_at_once_but_never_for_a_lone_one() {
         assert_eq!(
             [1, 2, 50].map(|clients| waits(clients, |answered| answered, 0)),
-            [0, 1000, 1000]
+            [0, 10_000, 10_000]
         );
     }
 
     #[test]
+    fn syncs_go_on_waiting_although_a_client_is_late_now_and_then() {
+        let (mut gathering, waiters) = (Gathering::default(), Waiters::default());
+        waiters.add(50, 0);
+        for number in 1..1000 {
+            let answered = waiters.count();
+            gathering.handle_sync(&waiters);
+            waiters.add(50 - answered, 0);
+            let took = Duration::from_millis(1);
+            assert!((gathering.handle_synced(&waiters, took, Instant::default())).is_some());
+            waiters.add(answered - u64::from(number % 5 == 0), answered);
+            gathering.poll_complete(&waiters);
+        }
+    }
+
+    #[test]
+    fn each_sync_waits_while_that_gathers_a_crowd() {
+        assert_eq!(waits(100, |_| CROWD, 10), 10_000);
+    }
+
+    #[test]
     fn few_syncs_wait_for_clients_that_write_at_their_own_pace() {
-        assert!(waits(5, |_| 0, 5) < 15);
-        assert!(waits(5, |answered| answered, 1) < 15);
+        assert!(waits(5, |_| 0, 5) < 100);
+        assert!(waits(5, |_| 5, 1) < 100);
     }
 }

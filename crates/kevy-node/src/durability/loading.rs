@@ -120,10 +120,8 @@ impl Loading {
                 }
             }
             Step::Backlog => self.loader.backlog_read(self.config.files)?,
-            Step::SetAside | Step::Cut => {
-                let [copy, cut] = self.loader.torn_tail()?.repairs(unix_ms);
-                if self.step == Step::Cut { cut } else { copy }
-            }
+            Step::SetAside => self.loader.torn_tail()?.save(unix_ms)?,
+            Step::Cut => self.loader.torn_tail()?.cut(),
             Step::Rewrite | Step::Settle => {
                 let rewrite = self.loader.take_rewrite();
                 self.step = if rewrite.is_some() {
@@ -175,12 +173,15 @@ impl Loading {
 
     /// Opens the log for writing, once all data is loaded.
     fn open_log(&mut self, env: &Env) -> Log {
-        self.step = Step::Open;
-        if let Some(torn) = self.loader.torn_tail() {
-            env.emit(NodeEvent::TornTail);
-            tracing::warn!("{torn}");
-            self.step = Step::SetAside;
-        }
+        self.step = match self.loader.torn_tail() {
+            None => Step::Open,
+            Some(torn) if torn.bytes.is_empty() => Step::Cut,
+            Some(torn) => {
+                env.emit(NodeEvent::TornTail);
+                tracing::warn!("{torn}");
+                Step::SetAside
+            }
+        };
         let (config, now) = (self.config.clone(), env.now().monotonic);
         let mut journal = Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now);
         journal.limit_files(self.largest_file_bytes);

@@ -79,7 +79,8 @@ pub(crate) struct Appended {
 }
 
 impl Log {
-    pub(super) fn new(journal: Journal, env: &Env) -> Self {
+    pub(super) fn new(mut journal: Journal, env: &Env) -> Self {
+        journal.set_fewest_zeros(env.tuning().fewest_zeros);
         let fsync = env.settings().persistence.fsync();
         let mut opened = Self {
             journal,
@@ -169,6 +170,7 @@ impl Log {
 
     /// Marks the last frame of an idle log as durable. Called by the cron.
     pub(crate) fn confirm_if_idle(&mut self, env: &Env) {
+        mutant!(env, UnconfirmedFrame => return);
         if self.is_serving && !self.is_stopped {
             self.journal.confirm_if_idle(env.now().monotonic);
         }

@@ -57,11 +57,12 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    fn poll(&mut self) -> Option<DiskOperation> {
+    /// The next read. The log is `written` up to that position.
+    fn poll(&mut self, written: u64) -> Option<DiskOperation> {
         if self.is_busy {
             return None;
         }
-        let piece = self.loader.next_piece()?;
+        let piece = self.loader.next_piece_before(written)?;
         self.is_busy = true;
         Some(DiskOperation {
             task: DiskTask::Load,
@@ -167,8 +168,9 @@ impl Log {
     }
 
     pub(super) fn poll_reload(&mut self) -> Option<DiskOperation> {
+        let written = self.written();
         match &mut self.reload_mut()?.step {
-            Step::Reading(reading) => reading.poll(),
+            Step::Reading(reading) => reading.poll(written),
             Step::Wanted
             | Step::Saving(_)
             | Step::Saved

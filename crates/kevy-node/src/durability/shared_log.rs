@@ -8,6 +8,7 @@ use crate::store::Store;
 use crossbeam_utils::CachePadded;
 use kevy_log::DiskTask;
 use kevy_log::{DiskFault, DiskOperation};
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
@@ -276,6 +277,11 @@ impl Durability {
         } else {
             log.journal.poll_segment(now)
         };
+        mutant!(
+            env,
+            UntruncatedSegment,
+            operation = operation.map(without_truncation)
+        );
         if let Some(operation) = &operation {
             if operation.task == DiskTask::LogWrite {
                 self.shared.log.writer.fetch_max(WRITING, SeqCst);
@@ -328,4 +334,12 @@ impl Durability {
     pub(crate) fn changes_saved(&self) -> u64 {
         self.shared.log.changes_saved.load(Relaxed)
     }
+}
+
+/// For an injected bug: turns the truncation of a segment into a mere sync.
+fn without_truncation(mut operation: DiskOperation) -> DiskOperation {
+    if operation.task == DiskTask::LogSync {
+        operation.action = kevy_log::DiskAction::Sync;
+    }
+    operation
 }

@@ -32,6 +32,7 @@ fn source_config(env: &Env) -> SourceConfig {
         backlog_bytes: tail_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
         ignores_epochs: env.ignores_epochs(),
+        counts_readers: env.counts_readers(),
         ..SourceConfig::default()
     }
 }

@@ -51,6 +51,17 @@ impl Server {
         server
     }
 
+    /// As [`Server::with_spare`], but under `always`, and with zeros after the last frame.
+    fn with_zeros() -> Self {
+        let mut server = Self::with_spare();
+        server.journal.set_policy(SyncPolicy::Always);
+        while !server.disk.files[OLD].ends_with(&[0; 4000]) {
+            server.append();
+            server.run();
+        }
+        server
+    }
+
     fn append(&mut self) {
         let key = self.ends.len().to_string();
         let request = RequestBuffer::from_slices([b"SET", key.as_bytes(), b"1"]);
@@ -60,7 +71,10 @@ impl Server {
     }
 
     fn perform(&mut self, DiskOperation { task, file, action }: DiskOperation) {
-        let is_durable = matches!(action, DiskAction::Sync | DiskAction::Replace(_));
+        let is_durable = matches!(
+            action,
+            DiskAction::Sync | DiskAction::Replace(_) | DiskAction::Cut { .. }
+        );
         let result = at_once(self.disk.perform(&file, action));
         if is_durable {
             let content = self.disk.files[&*file].clone();
@@ -154,6 +168,54 @@ fn a_crash_after_any_step_of_the_change_leaves_a_prefix_with_all_that_was_promis
         }
         assert_eq!(server.journal.config().manifest.segments, (1, 3));
     }
+}
+
+#[test]
+fn a_segment_loses_its_zeros_before_the_next_one_is_written() {
+    for (has_spare, appends) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
+        let mut server = Server::with_zeros();
+        server.check_crashes();
+        if !has_spare {
+            server.journal.spare = Spare::Failed;
+        }
+        (0..appends).for_each(|_| server.append());
+        server.roll();
+        let length = 64 + server.journal.end() as usize;
+        server.append();
+        while server.step() {
+            let is_truncated = server.durable.files[OLD].len() == length;
+            assert!(is_truncated || server.disk.files[NEW].is_empty());
+            server.check_crashes();
+        }
+        assert_eq!(server.journal.config().manifest.segments, (1, 3));
+        assert_eq!(recover(server.durable), server.ends.len());
+    }
+}
+
+#[test]
+fn a_failed_truncation_is_repeated() {
+    let mut server = Server::with_zeros();
+    server.roll();
+    server.append();
+    let cut = server.journal.poll_operation(server.now).unwrap();
+    assert!(matches!(cut.action, DiskAction::Cut { .. }));
+    assert_eq!(
+        (
+            server.journal.poll_operation(server.now),
+            server.journal.deadline()
+        ),
+        (None, None)
+    );
+    let fault = DiskFault::from(std::io::Error::other("simulated"));
+    (server.journal).handle_done(cut.task, Err(fault), server.now);
+    server.now = server.now + RETRY_AFTER;
+    assert_eq!(server.journal.poll_operation(server.now), Some(cut.clone()));
+    server.perform(cut);
+    server.run();
+    assert_eq!(
+        (server.journal.fault(), recover(server.durable)),
+        (None, server.ends.len())
+    );
 }
 
 #[test]
