@@ -38,6 +38,12 @@ pub enum Mutant {
     FixedUpstream,
     /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
     CountedOutsider,
+    /// A program that reads the replication stream counts as a member for `min_replicas_to_write`.
+    CountedReader,
+    /// An idle log does not record that its last frame is durable.
+    UnconfirmedFrame,
+    /// A segment keeps its preallocated zeros when it is closed.
+    UntruncatedSegment,
     /// A replica outside of a cluster does not store the members' addresses.
     ForgottenMembers,
     /// A replica delivers a message without waiting for the writes before it.
@@ -160,6 +166,9 @@ impl Mutant {
             Self::NoCheckpoint => Mutation::NoCheckpoint,
             Self::ShownAbandoned => Mutation::ShownAbandoned,
             Self::CountedOutsider => Mutation::CountedOutsider,
+            Self::CountedReader => Mutation::CountedReader,
+            Self::UnconfirmedFrame => Mutation::UnconfirmedFrame,
+            Self::UntruncatedSegment => Mutation::UntruncatedSegment,
             Self::ForgottenMembers => Mutation::ForgottenMembers,
             Self::EarlyPublication => Mutation::EarlyPublication,
             Self::RepeatedPublication => Mutation::RepeatedPublication,

@@ -13,6 +13,7 @@ mod operator;
 mod orchestrator;
 mod peer_links;
 mod pinned;
+mod readers;
 mod replication;
 mod scopes;
 mod seeds;

@@ -46,6 +46,7 @@ fn members_that_trust_the_wrong_copy_are_found(tier: Tier) {
     let mut mutants = vec![
         mutants::named("admitted-stranger"),
         mutants::named("discarded-copy"),
+        mutants::named("unconfirmed-frame"),
     ];
     mutants.extend(OPERATOR_MUTATIONS.map(|(mutation, name)| {
         (

@@ -205,6 +205,12 @@ fn the_checks_find_replies_that_precede_their_frames() {
 }
 
 #[test]
+fn a_closed_segment_that_keeps_its_zeros_is_found() {
+    let mutants = [mutants::named("untruncated-segment")];
+    mutants::catch(on_disk, SEEDS * DISK_FACTOR, &mutants);
+}
+
+#[test]
 fn an_unexpected_error_reply_fails_a_seed() {
     mutants::catch(
         on_disk,

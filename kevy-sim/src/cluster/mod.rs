@@ -24,6 +24,7 @@ mod options;
 mod outsider;
 mod publications;
 mod queue;
+mod readers;
 mod stranger;
 mod troubles;
 mod words;
@@ -32,6 +33,7 @@ pub use aims::Aim;
 pub use mutants::{MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
 pub use options::ClusterOptions;
 pub(crate) use options::MEMBERS_MAX;
+pub use readers::{FIRST_READER_SEED, has_readers};
 
 use crate::checks::Violation;
 use crate::checks::durability::{Counter, PowerLoss};
@@ -213,6 +215,7 @@ impl Scene for Play {
     async fn administrate(self: Rc<Self>, number: u32) {
         publications::start(&self);
         stranger::start(&self);
+        readers::start(&self);
         crate::members::spawn_witness(
             &self,
             outsider::is_present(&self.context().options),

@@ -187,6 +187,7 @@ impl<P: Scene> Stage<P> {
         self.step_until(sim, CLIENTS_DONE_WITHIN, |_| {
             shared.finished.get() == clients
         })?;
+        self.await_confirmation(sim)?;
         shared.quiet.set(true);
         while !self.step(sim)? {
             play.assist_audit(sim);

@@ -13,9 +13,13 @@ use kevy_log::{
 use kevy_node::healing;
 use kevy_proto::domain::{Copies, State};
 use kevy_proto::election::{BALLOT_FILE, Ballot};
+use kevy_proto::log::{
+    Entries, Entry, Frame, SEGMENT_HEADER_BYTES, SegmentHeader, decode_frame, is_preallocated,
+};
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_proto::time::Now;
+use std::ops::Range;
 use std::time::Duration;
 
 fn opener() -> Opener {
@@ -105,7 +109,17 @@ pub(super) fn rot(
     let files = files.filter(|(name, bytes)| {
         is_shard_file(name) && !kevy_log::history::is_kept(name) && !bytes.is_empty()
     });
-    let files: Vec<_> = files.map(|(name, bytes)| (name, bytes.len())).collect();
+    // A bit in the zeros that are preallocated after the last frame would harm nothing.
+    let used = |bytes: &[u8]| {
+        let last = frames_of(bytes).last();
+        let end = last.map_or(bytes.len(), |(range, _)| range.end);
+        if is_preallocated(&bytes[end..]) {
+            end
+        } else {
+            bytes.len()
+        }
+    };
+    let files: Vec<_> = files.map(|(name, bytes)| (name, used(bytes))).collect();
     if files.is_empty() {
         return Ok(None);
     }
@@ -125,6 +139,36 @@ pub(super) fn rot(
         return Err(Violation::new("damage_is_found", what));
     }
     Ok(None)
+}
+
+/// The intact frames of a segment, each with its place in the file.
+fn frames_of(segment: &[u8]) -> impl Iterator<Item = (Range<usize>, Frame<'_>)> {
+    let (header, mut end) = (SegmentHeader::decode(segment).ok(), SEGMENT_HEADER_BYTES);
+    std::iter::from_fn(move || {
+        let position = header?.position + (end - SEGMENT_HEADER_BYTES) as u64;
+        let (start, frame) = (end, decode_frame(segment.get(end..)?, position).ok()?);
+        end += frame.len_bytes();
+        Some((start..end, frame))
+    })
+}
+
+/// Whether a start would find a flipped bit in the last write of the log. It would otherwise drop that write as a torn tail.
+pub(super) fn is_last_write_guarded(disk: &SimulatedDisk) -> bool {
+    let mut directory = within(&disk.copy(false), "");
+    let inspection = at_once(inspect_directory(&mut directory, &mut |_| {})).ok();
+    let last = inspection.and_then(|mut found| found.shards.pop()?.files.pop());
+    let Some(bytes) = last.and_then(|last| directory.files.get_mut(&last.file)) else {
+        return true;
+    };
+    let is_write = |frame: &Frame<'_>| {
+        (Entries::of(frame.entries).flatten()).any(|entry| matches!(entry, Entry::Effects(_)))
+    };
+    let write = frames_of(bytes).filter(|(_, frame)| is_write(frame)).last();
+    let Some(end) = write.map(|(range, _)| range.end) else {
+        return true;
+    };
+    bytes[end - 1] ^= 1;
+    load(directory).is_none()
 }
 
 /// Flips a bit in a snapshot that a running member would start from, and returns where.

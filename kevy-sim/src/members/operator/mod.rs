@@ -16,6 +16,7 @@ use crate::marks::Operation;
 use crate::swarm::{Options, pick};
 use crate::turmoil_host::{Node, SimulatedDisk};
 use crate::world::World;
+use kevy_config::AppendFsync;
 use kevy_proto::election::BALLOT_FILE;
 use kevy_proto::group::GROUP_FILE;
 use kevy_proto::rng::Rng;
@@ -39,6 +40,9 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(1);
 
 /// The first delay after a failed snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
+
+/// How soon a member without clients must record that its last write is durable. Keys may go on expiring for a while.
+const CONFIRMS_WITHIN: Duration = Duration::from_secs(20);
 
 /// What is done to the directory of a stopped member.
 const ON_DIRECTORIES: [Operation; 10] = [
@@ -124,6 +128,27 @@ impl<P: Scene> Stage<P> {
         let until = sim.elapsed() + self.play.options().lasts + SNAPSHOT_RETRY;
         while sim.elapsed() < until && self.nodes.iter().any(is_rotten) {
             self.step(sim)?;
+        }
+        Ok(())
+    }
+
+    /// Once the clients have ended, damage in the last write of a member under `always` must soon differ from a torn tail.
+    pub(super) fn await_confirmation(&self, sim: &mut World) -> Result<(), Violation> {
+        let options = &self.play.context().options;
+        let member = options.seed as usize % self.nodes.len();
+        let is_always = self.play.options().disks[member].appendfsync == AppendFsync::Always;
+        let until = sim.elapsed() + CONFIRMS_WITHIN;
+        while is_always
+            && works_on_files(options)
+            && !files::is_last_write_guarded(disk_of(&self.nodes[member]))
+        {
+            if sim.elapsed() > until {
+                let what =
+                    format!("damage in the last write of n{member} would pass for a torn tail");
+                return Err(Violation::new("damage_is_found", what));
+            }
+            let next = sim.elapsed() + SETTLES_WITHIN;
+            self.step_until(sim, SETTLES_WITHIN * 2, |sim| sim.elapsed() >= next)?;
         }
         Ok(())
     }
