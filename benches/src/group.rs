@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
-use crate::launch::{self, KEVY_CONFIG, KevyArgs, Launch, Running, START_ATTEMPTS, Target};
+use crate::launch::{self, KEVY_CONFIG, KevyArgs, Running, START_ATTEMPTS, Target};
 use crate::options::Options;
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -30,9 +30,20 @@ pub(crate) fn start(
     cores: Option<&Cores>,
     scopes: Option<&str>,
 ) -> Result<[Running; 3], Error> {
+    let program = [kevy.path.display().to_string()];
+    start_program(&program, kevy.threads, cores, scopes)
+}
+
+/// As [`start`], for a `program` of one or more words that becomes the server's process.
+pub(crate) fn start_program(
+    program: &[String],
+    threads: usize,
+    cores: Option<&Cores>,
+    scopes: Option<&str>,
+) -> Result<[Running; 3], Error> {
     let mut attempt = 1;
     loop {
-        match start_once(kevy, cores, scopes) {
+        match start_once(program, threads, cores, scopes) {
             Err(Error::Server { .. }) if attempt < START_ATTEMPTS => attempt += 1,
             outcome => return outcome,
         }
@@ -40,11 +51,12 @@ pub(crate) fn start(
 }
 
 fn start_once(
-    kevy: &KevyArgs,
+    program: &[String],
+    threads: usize,
     cores: Option<&Cores>,
     scopes: Option<&str>,
 ) -> Result<[Running; 3], Error> {
-    let each = STREAMS + kevy.threads as u16;
+    let each = STREAMS + threads as u16;
     let first = crate::ports::free_ports(3 * each)?;
     let ports = [0, 1, 2].map(|index| first + index * each);
     let start = |index: usize| {
@@ -54,23 +66,26 @@ fn start_once(
             config(index, ports, scopes),
         )
         .doing(|| format!("write {KEVY_CONFIG}"))?;
-        let member = member(NAMES[index], kevy);
+        let member = member(NAMES[index], program, threads);
         launch::start_at(&member, cores, &Arc::new(scratch), ports[index])
     };
     Ok([start(0)?, start(1)?, start(2)?])
 }
 
-/// A plain command, because [`Launch::Kevy`] would change the settings of the log.
-fn member(name: &str, kevy: &KevyArgs) -> Target {
-    let (path, threads) = (kevy.path.to_string_lossy(), kevy.threads.to_string());
-    let words = [&path, "--port", "{port}", "--threads", &threads];
-    let files = ["--config", KEVY_CONFIG, "--dir", "data"];
-    Target {
-        name: format!("member {name}"),
-        launch: Launch::Command(words.into_iter().chain(files).map(String::from).collect()),
-        fsync: None,
-        role: None,
-    }
+/// A plain command, because [`launch::Launch::Kevy`] would change the settings of the log.
+fn member(name: &str, program: &[String], threads: usize) -> Target {
+    let threads = threads.to_string();
+    let flags = [
+        "--port",
+        "{port}",
+        "--threads",
+        &threads,
+        "--config",
+        KEVY_CONFIG,
+        "--dir",
+        "data",
+    ];
+    Target::command(&format!("member {name}"), program, &flags)
 }
 
 fn config(index: usize, ports: [u16; 3], scopes: Option<&str>) -> String {

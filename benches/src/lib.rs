@@ -39,6 +39,7 @@ pub mod persistence;
 pub mod plan;
 pub mod plot;
 mod ports;
+mod preload;
 pub mod process;
 pub mod procfs;
 pub mod replication;

@@ -25,6 +25,7 @@ use crate::measure::{CountAt, Generator, Setup};
 use crate::memory::{MemoryOptions, Shape};
 use crate::newcomer::NewcomerOptions;
 use crate::persistence::PersistenceOptions;
+use crate::persistence::durable::DurableOptions;
 use crate::persistence::lifecycle::LifecycleOptions;
 use crate::persistence::sustained::SustainedOptions;
 use crate::persistence::tail::TailOptions;
@@ -251,6 +252,8 @@ pub(crate) struct CommandLine {
     pub(crate) deployed: DeployedOptions,
     #[command(flatten)]
     pub(crate) newcomer: NewcomerOptions,
+    #[command(flatten)]
+    pub(crate) durable: DurableOptions,
     #[command(flatten)]
     pub(crate) lifecycle: LifecycleOptions,
     #[command(flatten)]
@@ -496,6 +499,7 @@ mod tests {
         let modes = [
             "--compression",
             "--deployed",
+            "--durable",
             "--eviction",
             "--expiry",
             "--footprint",

@@ -5,7 +5,7 @@ use crate::harness::{Findings, Harness, Progress, turns};
 use crate::measure::{Setup, measure};
 use crate::memory::{churn, matrix};
 use crate::options::{CommandLine, Options};
-use crate::persistence::{lifecycle, sustained, tail};
+use crate::persistence::{durable, lifecycle, sustained, tail};
 use crate::plan::Plan;
 use crate::report::{CellResult, Report};
 use crate::{
@@ -45,6 +45,8 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
         hit_rate::run(harness, &line.hit_rate)
     } else if line.large_values.is_on {
         large_values::run(harness, &line.large_values)
+    } else if line.durable.is_on {
+        durable::run(harness, &line.durable)
     } else if line.lifecycle.is_on {
         lifecycle::run(harness, &line.lifecycle)
     } else if line.sustained.is_on {

@@ -1,8 +1,6 @@
 //! `--shard-costs`: what more shards cost a request, in counts, which need no large machine.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -73,7 +71,7 @@ pub(crate) fn run(harness: &Harness<'_>, selected: &ShardCostOptions) -> Result<
 
 fn measure(kevy: &KevyArgs, options: &ShardCostOptions) -> Result<Vec<Row>, Error> {
     let scratch = tempfile::tempdir().doing(|| "make a scratch directory".to_owned())?;
-    let preload = build_preload(scratch.path())?;
+    let preload = crate::preload::build(scratch.path(), MANY_CORES)?;
     let mut rows = Vec::new();
     for (deployment, role) in [("alone", None), ("replica", Some(Role::Primary))] {
         let mut columns = Vec::new();
@@ -96,21 +94,6 @@ fn measure(kevy: &KevyArgs, options: &ShardCostOptions) -> Result<Vec<Row>, Erro
         }
     }
     Ok(rows)
-}
-
-/// Compiles [`MANY_CORES`], and returns the variable that loads it.
-fn build_preload(directory: &Path) -> Result<String, Error> {
-    fs::write(directory.join("cores.c"), MANY_CORES).doing(|| "write cores.c".to_owned())?;
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o", "cores.so", "cores.c"]);
-    let status = compiler
-        .current_dir(directory)
-        .status()
-        .doing(|| "start cc".to_owned())?;
-    if !status.success() {
-        return Err(Error::Reply(format!("cc ended with {status}")));
-    }
-    Ok(format!("LD_PRELOAD={}/cores.so", directory.display()))
 }
 
 /// The named counts of each request, less those of the idle server.

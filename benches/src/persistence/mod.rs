@@ -5,6 +5,7 @@
 //! rounds that interleave the servers, ratios paired by round.
 
 mod comparison;
+pub(crate) mod durable;
 pub(crate) mod lifecycle;
 pub mod loading;
 mod paced;

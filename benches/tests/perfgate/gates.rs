@@ -34,6 +34,14 @@ fn newcomer_reports_every_workload_and_gates_both_ratios() {
 }
 
 #[test]
+fn durable_reports_each_load_on_both_disks_and_gates_by_pipeline() {
+    let args = "--durable --no-groups --rounds 1 --durable-ms 10 --floor 16:1e9";
+    let (table, errors) = missed_gate("", args);
+    assert_eq!(errors.matches("P=16: ratio").count(), 6, "{errors}");
+    assert_eq!(cells(&table).len(), 15, "{table}");
+}
+
+#[test]
 fn lifecycle_reports_five_rows_and_gates_all_but_memory() {
     let args = "--lifecycle --rounds 1 --lifecycle-keys 600 --lifecycle-ceiling 0";
     let (table, errors) = missed_gate("--appendonly yes --repl-diskless-sync-delay 0", args);
