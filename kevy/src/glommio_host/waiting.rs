@@ -206,11 +206,12 @@ impl GlommioHost {
             return Ok(false);
         }
         std::thread::sleep(moderation::PAUSE);
-        self.network.collect(Duration::ZERO, events)?;
+        // Polling consumes the wake-up of a sync that has ended meanwhile, so its result must be collected too.
+        let has_work = self.collect(Duration::ZERO, events)?;
         if let Some(moderation) = self.moderation_for(awaited) {
             moderation.gathered(events.len());
         }
-        Ok(!events.is_empty())
+        Ok(has_work)
     }
 
     fn mesh_speaks(&self) -> bool {
