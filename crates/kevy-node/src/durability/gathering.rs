@@ -12,9 +12,6 @@ use std::time::Duration;
 /// A wait lasts at most as long as the last sync, plus this for each client that it waits for.
 const WAIT_PER_CLIENT: Duration = Duration::from_micros(40);
 const LONGEST_WAIT: Duration = Duration::from_millis(2);
-/// A wait that gathers this many clients is useful even if others are still on their way. At such a rate the CPU time of frequent syncs
-/// limits the writes.
-const CROWD: u64 = 64;
 /// The most syncs that begin without a wait after useless ones.
 const MOST_SKIPS: u32 = 511;
 /// A useful wait earns one credit, up to this many. Earlier useless waits are then forgotten.
@@ -53,10 +50,10 @@ pub(super) struct Gathering {
 enum Phase {
     #[default]
     Idle,
-    /// The next sync waits until the number of arrivals, which was `from` at first, has reached `target`.
-    Waiting { from: u64, target: u64 },
-    /// All expected clients have come, and share the next or the running sync. The wait began at `from` arrivals.
-    Complete { from: u64 },
+    /// The next sync waits until the number of arrivals has reached this.
+    Waiting(u64),
+    /// All expected clients have come, and share the next or the running sync.
+    Complete,
 }
 
 impl Waiters {
@@ -83,41 +80,37 @@ impl Gathering {
         took: Duration,
         now: Instant,
     ) -> Option<Instant> {
-        if let Phase::Complete { from } = std::mem::take(&mut self.phase) {
+        if std::mem::take(&mut self.phase) == Phase::Complete {
             // If clients came even during this sync, they write at their own pace, and would have come without the wait too.
-            self.judge(from, waiters.arrived() == self.served);
+            self.judge(waiters.arrived() == self.served);
         }
         let count = waiters.count();
+        let wait_for = |clients: u64| WAIT_PER_CLIENT.saturating_mul(clients as u32);
+        if wait_for(count) >= took + LONGEST_WAIT {
+            // No wait can gather this many clients. But at their rate the CPU time of syncs limits the writes, so fewer syncs are faster.
+            (self.skips, self.credit) = (0, MOST_CREDIT);
+        }
         if count < 2 || self.skips > 0 {
             self.skips = self.skips.saturating_sub(1);
             return None;
         }
-        let factor = if std::mem::take(&mut self.is_trial) {
-            TRIAL_FACTOR
-        } else {
-            1
-        };
-        let expected = count * factor;
-        self.phase = Phase::Waiting {
-            from: waiters.arrived(),
-            target: self.served + expected,
-        };
-        Some(now + (took + WAIT_PER_CLIENT.saturating_mul(expected as u32)).min(LONGEST_WAIT))
+        let is_trial = std::mem::take(&mut self.is_trial);
+        let expected = count * if is_trial { TRIAL_FACTOR } else { 1 };
+        self.phase = Phase::Waiting(self.served + expected);
+        Some(now + (took + wait_for(expected)).min(LONGEST_WAIT))
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self.phase, Phase::Waiting { .. })
+        matches!(self.phase, Phase::Waiting(_))
     }
 
     /// Whether the wait has just ended, because all clients are back.
     #[inline]
     pub(super) fn poll_complete(&mut self, waiters: &Waiters) -> bool {
-        let Phase::Waiting { from, target } = self.phase else {
-            return false;
-        };
-        let is_complete = waiters.arrived() >= target;
+        let is_complete =
+            matches!(self.phase, Phase::Waiting(target) if waiters.arrived() >= target);
         if is_complete {
-            self.phase = Phase::Complete { from };
+            self.phase = Phase::Complete;
         }
         is_complete
     }
@@ -125,15 +118,14 @@ impl Gathering {
     /// Records that a sync begins.
     pub(super) fn handle_sync(&mut self, waiters: &Waiters) {
         self.served = waiters.arrived();
-        if let Phase::Waiting { from, .. } = self.phase {
+        if self.is_waiting() {
             self.phase = Phase::Idle;
-            self.judge(from, false);
+            self.judge(false);
         }
     }
 
-    /// Judges the wait that began at `from` arrivals, and that `has_all` clients or not.
-    fn judge(&mut self, from: u64, has_all: bool) {
-        if has_all || self.served - from >= CROWD {
+    fn judge(&mut self, was_useful: bool) {
+        if was_useful {
             self.credit = (self.credit + 1).min(MOST_CREDIT);
             if self.credit == MOST_CREDIT {
                 self.backoff = 0;
@@ -195,8 +187,8 @@ mod tests {
     }
 
     #[test]
-    fn each_sync_waits_while_that_gathers_a_crowd() {
-        assert_eq!(waits(100, |_| CROWD, 10), 10_000);
+    fn each_sync_waits_while_very_many_clients_write() {
+        assert_eq!(waits(100, |_| 70, 10), 10_000);
     }
 
     #[test]
