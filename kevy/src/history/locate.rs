@@ -159,6 +159,10 @@ fn latest(sources: &mut [Source]) -> (u64, Option<String>) {
             Some(&(_, end)) if end < u64::MAX => end,
             Some(_) | None => timeline.last_time,
         };
+        // A backup is complete only up to the millisecond before its last check, but can hold writes of that millisecond too.
+        if (1..end).contains(&claim) {
+            source.listing.end_with_last_frame();
+        }
         // A file that a backup lacks may just not have been copied yet. The scan for the restore point warns of it.
         let is_backup = !source.prefix.is_empty() || claim < u64::MAX;
         let is_damage =

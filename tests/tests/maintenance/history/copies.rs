@@ -1,6 +1,7 @@
 //! Restores from copies of a backup that only add and update files, and from directories that end early.
 
 use super::*;
+use kevy_proto::log::{SEGMENT_HEADER_BYTES, SegmentHeader, checksum, decode_frame};
 use std::process::Command;
 
 /// The manual's commands for carrying a backup away, without their source and target. The last is for a write-once bucket.
@@ -165,6 +166,26 @@ fn a_copy_of_a_backup_with_half_of_its_newest_snapshot_is_restored_from_the_trac
             "{length:?}, {keys}: {said}"
         );
     }
+}
+
+#[test]
+fn the_latest_write_is_restored_although_it_shares_its_millisecond_with_the_last_check() {
+    let (server, backup) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let process = follow(backup.path(), server.port(), &[]);
+    write(&server, backup.path(), "a");
+    write(&server, backup.path(), "b");
+    drop(process);
+    let (path, segment) = files(backup.path(), "log").pop_last().expect("a segment");
+    let (mut position, mut time) = (SegmentHeader::decode(&segment).unwrap().position, 0);
+    let mut rest = &segment[SEGMENT_HEADER_BYTES..];
+    while let Ok(frame) = decode_frame(rest, position) {
+        (position, time) = (position + frame.len_bytes() as u64, frame.time());
+        rest = &rest[frame.len_bytes()..];
+    }
+    let text = format!("kevy progress 1\ntime {} position {position}\n", time - 1);
+    let text = format!("{text}crc32c {:08x}\n", checksum(text.as_bytes()));
+    fs::write(path.with_file_name("kevy.progress"), text).unwrap();
+    assert_eq!(latest(backup.path()).0, keys(&server));
 }
 
 #[test]
