@@ -239,7 +239,8 @@ impl Journal {
     /// Keeps segments well below the file size limit `largest_bytes`, because a full segment keeps growing while it is synced.
     pub fn limit_files(&mut self, largest_bytes: u64) {
         self.segment_bytes = (largest_bytes / 4).clamp(SHORTEST_SEGMENT_BYTES, SEGMENT_BYTES);
-        self.writer.set_segment_bytes(self.segment_bytes);
+        self.writer
+            .limit_zeros(self.segment_bytes.min(largest_bytes / 4));
     }
 
     /// Replaces [`FEWEST_ZEROS`](crate::FEWEST_ZEROS), so that the short logs of a simulation get zeros too.

@@ -22,7 +22,7 @@ const LONGEST_WRITE_BYTES: u64 = 64 * 1024;
 pub(super) struct Preallocation {
     /// The log position up to which the file may have zeros. A write that has failed may have added some of them.
     end: u64,
-    /// The length at which a segment is closed. No zeros lie beyond it, so a full segment needs no truncation.
+    /// No zeros lie beyond this length of a segment, so that a full one needs no truncation and stays within a limit on the size of files.
     segment_bytes: u64,
     fewest_zeros: u64,
     /// The sync in flight truncates the file.
@@ -50,8 +50,8 @@ impl Preallocation {
 }
 
 impl LogWriter {
-    /// Sets the length at which the caller closes a segment.
-    pub(crate) fn set_segment_bytes(&mut self, segment_bytes: u64) {
+    /// Keeps the zeros within the first `segment_bytes` of a segment.
+    pub(crate) fn limit_zeros(&mut self, segment_bytes: u64) {
         self.preallocation.segment_bytes = segment_bytes;
     }
 
