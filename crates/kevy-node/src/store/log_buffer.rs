@@ -71,8 +71,8 @@ struct KeyWrite {
     database: Option<u32>,
 }
 
-/// Whether the flush or swap `effect` may have changed `key` in `database`, or in any database if that is `None`.
-fn is_flushed(effect: Args<'_>, database: Option<u32>, key: &[u8]) -> bool {
+/// Whether the flush or swap `effect` may have changed `key` in `database`. `None` stands for any key, or for any database.
+fn is_flushed(effect: Args<'_>, database: Option<u32>, key: Option<&[u8]>) -> bool {
     let (selected, request) = split_effect(effect);
     let scoped = Scoped::parse(effect);
     let request = scoped.map_or(request, Scoped::request);
@@ -81,7 +81,8 @@ fn is_flushed(effect: Args<'_>, database: Option<u32>, key: &[u8]) -> bool {
         b"SWAPDB" => (1..=2).any(|at| parse_i64(request.at(at)) == Some(database.into())),
         _ => true,
     };
-    database.is_none_or(has_database) && scoped.is_none_or(|scoped| scoped.selects(key))
+    database.is_none_or(has_database)
+        && (scoped.zip(key)).is_none_or(|(scoped, key)| scoped.selects(key))
 }
 
 /// Identifies a key in all stores and databases. A collision only makes a read wait needlessly.
@@ -146,7 +147,7 @@ impl Shown {
         if self.flushes.is_empty() {
             commit_group
         } else {
-            commit_group.max(self.last_flush_of(database, key))
+            commit_group.max(self.last_flush_of(database, Some(key)))
         }
     }
 
@@ -164,7 +165,7 @@ impl Shown {
         mut is_read: impl FnMut(&[u8]) -> bool,
     ) -> u64 {
         assert!(self.commits.is_empty(), "the recent effects are indexed");
-        let mut found = self.of_many_keys().max(settled);
+        let mut found = self.of_many_keys(Some(database)).max(settled);
         for write in &self.by_key {
             if write.commit_group > found
                 && write.database.is_none_or(|written| written == database)
@@ -176,14 +177,13 @@ impl Shown {
         found
     }
 
-    /// The commit group of the last write whose keys are not listed.
-    fn of_many_keys(&self) -> u64 {
-        let flushes = self.flushes.iter().map(|(commit_group, _)| *commit_group);
-        flushes.fold(self.of_all, u64::max)
+    /// The commit group of the last write to `database`, or to any if that is `None`, whose keys are not listed.
+    fn of_many_keys(&self, database: Option<u32>) -> u64 {
+        self.of_all.max(self.last_flush_of(database, None))
     }
 
     #[cold]
-    fn last_flush_of(&self, database: Option<u32>, key: &[u8]) -> u64 {
+    fn last_flush_of(&self, database: Option<u32>, key: Option<&[u8]>) -> u64 {
         let flushes = self.flushes.iter();
         let flushes = flushes.filter(|(_, effect)| is_flushed(effect.args(), database, key));
         flushes
@@ -201,7 +201,7 @@ impl Shown {
             .by_key
             .iter()
             .filter(|write| !watermark.is_settled(write.commit_group));
-        (self.commits.is_empty() && watermark.is_settled(self.of_many_keys()))
+        (self.commits.is_empty() && watermark.is_settled(self.of_many_keys(None)))
             .then(|| writes.map(|write| write.hash))
     }
 
@@ -431,8 +431,11 @@ mod tests {
         let found = [(0, "c:"), (0, "a:"), (0, ""), (3, "a:"), (3, "b:")];
         let found = found.map(|(database, prefix)| of(&mut shown, database, prefix));
         assert_eq!((found, shown.of_definitions()), ([1, 2, 4, 5, 0], 3));
-        add(&mut shown, "FLUSHALL", 6, &watermark);
-        assert_eq!(of(&mut shown, 0, "c:"), 6);
+        add(&mut shown, "@3 FLUSHDB", 6, &watermark);
+        assert_eq!(
+            [0, 3].map(|database| of(&mut shown, database, "c:")),
+            [1, 6]
+        );
     }
 
     #[test]
