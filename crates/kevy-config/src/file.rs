@@ -77,7 +77,13 @@ impl Draft {
     }
 
     fn set_from_toml(&mut self, row: Row, value: &DeValue<'_>, origin: Origin) {
-        if let Some(text) = toml_value_text(&row.kind, value) {
+        let unset = || {
+            value
+                .as_str()
+                .filter(|text| row.is_auto(text))
+                .map(Into::into)
+        };
+        if let Some(text) = toml_value_text(&row.kind, value).or_else(unset) {
             self.set(row, &text, origin);
         } else {
             let found = format!("{} {}", article(value.type_str()), value.type_str());

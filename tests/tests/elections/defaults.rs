@@ -1,6 +1,7 @@
 //! Without any setting, a group keeps what it has acknowledged, and says so.
 
 use kevy_tests::members::{Members, Writers, assert_kept};
+use kevy_tests::process::poll;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::run_kevy;
 
@@ -71,6 +72,13 @@ fn the_log_the_settings_and_the_status_name_the_guarantee() {
         "{name}: Acknowledged writes survive a kill and a power loss. Because of the setting min-replicas-to-write"
     );
     assert!(status().contains(&weakened));
+    let is_logged = || {
+        members
+            .words(primary)
+            .contains("Because of the setting")
+            .then_some(())
+    };
+    poll(is_logged).expect("the log names the new guarantee");
     members.write(primary, "CONFIG SET min-replicas-to-write auto");
     assert_eq!(setting(&members, primary, "min-replicas-to-write"), "1");
     let info = members.connect(primary).run("INFO persistence").text();
@@ -79,7 +87,8 @@ fn the_log_the_settings_and_the_status_name_the_guarantee() {
 
 #[test]
 fn writing_back_the_reported_minimum_keeps_the_guarantee_of_scopes() {
-    let members = Members::start_with_scopes(3, 1, ("p:=a|b", ""), "");
+    let members =
+        Members::start_with_scopes(3, 1, ("p:=a|b", ""), "min_replicas_to_write = \"auto\"\n");
     let reported = setting(&members, 0, "min-replicas-to-write");
     assert_eq!(reported, "auto");
     members.write(0, &format!("CONFIG SET min-replicas-to-write {reported}"));

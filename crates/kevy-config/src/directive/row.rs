@@ -47,6 +47,11 @@ impl Directive {
         matches!(self.kind, Kind::Memory { .. })
     }
 
+    /// Whether `text` restores this setting's default, for which no number stands.
+    pub(crate) fn is_auto(&self, text: &str) -> bool {
+        self.name == MIN_REPLICAS && text.eq_ignore_ascii_case(AUTO)
+    }
+
     fn is_addresses(&self) -> bool {
         matches!(self.kind, Kind::Addresses(_))
     }
@@ -58,9 +63,7 @@ impl Directive {
                 self.kind.set(settings, "warning")?;
             }
             "unixsocket" if text.is_empty() => settings.server.unixsocket = None,
-            MIN_REPLICAS if text.eq_ignore_ascii_case(AUTO) => {
-                settings.replication.min_replicas_to_write = None;
-            }
+            _ if self.is_auto(text) => settings.replication.min_replicas_to_write = None,
             _ => self.kind.set(settings, text)?,
         }
         if self.is_addresses() {

@@ -242,6 +242,12 @@ impl Env {
         set.map_or_else(|| self.majority_followers(), |count| count as usize)
     }
 
+    /// What acknowledged writes survive under the settings in force.
+    pub(crate) fn guarantee(&self) -> kevy_config::Guarantee {
+        let members = self.membership().map_or(0, |all| all.configured().len());
+        self.settings.guarantee(members)
+    }
+
     /// Whether replies wait for other servers. With scopes they wait for the in-sync set even without a minimum.
     pub(crate) fn awaits_followers(&self) -> bool {
         let is_unset = self.settings.replication.min_replicas_to_write.is_none();

@@ -231,8 +231,11 @@ impl Shard {
                 env.client_memory_bytes(),
             )
         };
-        let before = limits(&self.env);
+        let (before, promised) = (limits(&self.env), self.env.guarantee());
         self.env.set_settings(settings);
+        if self.env.id().index() == 0 && self.env.guarantee() != promised {
+            tracing::info!("{}", self.env.guarantee());
+        }
         if limits(&self.env) != before {
             self.clients.bound_requests(&self.env);
             self.clients.count_all_memory(&self.env);

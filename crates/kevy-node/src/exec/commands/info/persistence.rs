@@ -125,8 +125,7 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
 }
 
 fn guarantee_fields(shard: &Shard, total: &Total) -> Fields {
-    let members = (shard.env.membership()).map_or(0, |members| members.configured().len());
-    let mut guarantee = shard.env.settings().guarantee(members);
+    let mut guarantee = shard.env.guarantee();
     if (total.summaries()).any(|summary| summary.replication.counts_old_followers) {
         guarantee.note_old_followers();
     }
