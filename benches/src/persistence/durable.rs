@@ -150,7 +150,11 @@ pub(crate) fn run(harness: &Harness<'_>, selected: &DurableOptions) -> Result<Fi
 impl Programs {
     fn start(&self, deployment: Deployment) -> Result<Vec<Running>, Error> {
         let no_snapshots = ["--auto-aof-rewrite-percentage", "0"];
-        let kevy = [&self.kevy[..], &no_snapshots.map(String::from)].concat();
+        let kevy = |policy: &[&str]| {
+            let flags = [&["--port", "{port}"], &no_snapshots[..], policy].concat();
+            Target::command("kevy", &self.kevy, &flags)
+        };
+        let member = [&self.kevy[..], &no_snapshots.map(String::from)].concat();
         let baseline = |policy| {
             let flags = [
                 ["--appendonly", "yes"],
@@ -159,14 +163,10 @@ impl Programs {
             ];
             Target::command("baseline", &self.baseline, flags.as_flattened())
         };
-        let members = |scopes| group::start_program(&kevy, cores::usable()?.len(), None, scopes);
+        let members = |scopes| group::start_program(&member, cores::usable()?.len(), None, scopes);
         let target = match deployment {
-            Deployment::Kevy => Target::command("kevy", &kevy, &["--port", "{port}"]),
-            Deployment::KevyEverysec => Target::command(
-                "kevy",
-                &kevy,
-                &["--port", "{port}", "--appendfsync", "everysec"],
-            ),
+            Deployment::Kevy => kevy(&[]),
+            Deployment::KevyEverysec => kevy(&["--appendfsync", "everysec"]),
             Deployment::Baseline => baseline("always"),
             Deployment::BaselineEverysec => baseline("everysec"),
             Deployment::Group => return Ok(members(None)?.into()),
