@@ -52,7 +52,7 @@ fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk()
     if let Some(cluster) = &mut options.cluster {
         cluster.pause_max = Duration::from_millis(70);
         for disk in &mut cluster.disks {
-            disk.faults.latency_max = Duration::from_millis(30);
+            disk.faults.latency_max = Duration::from_millis(160);
         }
     }
     pinned(&options, "slow_command_delays_a_disk_result");
