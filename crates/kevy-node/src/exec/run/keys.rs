@@ -121,7 +121,8 @@ impl Shard {
     }
 
     /// Runs a command whose keys are all in one store.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
     pub(in crate::exec) fn run_on(
         &mut self,
         unit: &mut Unit,
@@ -160,7 +161,8 @@ impl Shard {
     }
 
     /// Passes on the effects of the commands that have just run, if there are any. Unless one `may_write`, they come from expiry.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
     pub(in crate::exec) fn record_any_effects(
         &mut self,
         unit: &Unit,
