@@ -3,7 +3,7 @@
 use super::{await_field, await_members, await_value, files, stop};
 use kevy_tests::binary::repository;
 use kevy_tests::connection::Connection;
-use kevy_tests::members::{Members, assert_kept};
+use kevy_tests::members::{ASYNCHRONOUS, Members, assert_kept};
 use kevy_tests::process::poll;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::run_kevy;
@@ -387,7 +387,8 @@ fn a_takeover_that_empty_members_without_scopes_would_block_names_the_remedy() {
 
 #[test]
 fn a_first_scope_that_is_taken_back_waits_for_the_last_primary() {
-    let mut members = Members::start(3, 2, "");
+    // By default a primary without followers refuses writes, so a follower's copy may be as good, and win the election.
+    let mut members = Members::start(3, 2, ASYNCHRONOUS);
     audited(&mut members, |members| {
         let last = members.primary();
         let followers = [(last + 1) % 3, (last + 2) % 3];
