@@ -103,6 +103,9 @@ pub(crate) enum TransferError {
         /// Where the incomplete part begins.
         offset: u64,
     },
+    /// The last append-only file is truncated, and the settings forbid that.
+    #[error("{}: the file ends in the middle of a request or transaction, and aof-load-truncated is no", .0.display())]
+    TruncationRefused(PathBuf),
     /// A request of an append-only file cannot be carried out.
     #[error("{}: at byte {offset}: {name} cannot be replayed: {reason}", path.display())]
     Request {

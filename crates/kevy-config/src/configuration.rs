@@ -13,6 +13,18 @@ use toml::de::DeValue;
 /// The default names of Redis's data files, in order of precedence.
 pub(crate) const REDIS_FILES: [&str; 3] = ["appendonlydir", "appendonly.aof", "dump.rdb"];
 
+/// How the first start chooses between an append-only file and an RDB file of Redis.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RedisFileChoice {
+    /// The configuration names `appendonly`, so the first file that exists is loaded, as in Redis.
+    First,
+    /// The RDB file is loaded if it was begun after the last write to the append-only file.
+    #[default]
+    Newer,
+    /// The same for a `redis.conf`, but an append-only file alone is left as Redis would leave it.
+    NewerOrNone,
+}
+
 /// The key in `[persistence]` that lists the files of Redis to load.
 const REDIS_FILES_KEY: &str = "redis_files";
 

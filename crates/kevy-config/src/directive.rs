@@ -118,6 +118,7 @@ pub(crate) mod tests {
                 "notify_keyspace_events" => "KEl",
                 "upstream" => "kevy.example:16004",
                 "maxmemory_clients" => "5%",
+                "shutdown_on_sigterm" | "shutdown_on_sigint" => "save now",
                 "bf_error_rate" => "0.125",
                 "listen" => "127.0.0.1:9121",
                 _ => "10 20 30 40",

@@ -102,10 +102,13 @@ has Redis's default too; with neither, kevy's log is on. The rules in this table
 | `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
 | `replicaof host port` | follows the kevy, [Redis or Valkey](REPLICATION.md#following-a-redis-or-a-valkey) whose clients connect there. In `kevy.toml` it is `upstream = \"redis://host:port\"` |
 | `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |
-| `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
+| `dbfilename`, `appenddirname`, `appendfilename` | name the files of which the first start [loads one](MIGRATING.md#rediss-files-in-the-data-directory). With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. So does the flag `--include`, which does not change the defaults. `CONFIG REWRITE` is refused with either |
 | `#@kevy directive value` | is a directive for kevy and a comment for Redis. `CONFIG REWRITE` writes in this form what Redis 7.0 does not know, so that Redis still starts with the file |
-| other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
+| `cluster-replica-no-failover yes` | means `replica-priority 0` |
+| `hide-user-data-from-log yes`, `import-mode yes`, `unixsocketgroup`, `cluster-allow-pubsubshard-when-down no` | refuse the start, and say what to do instead |
+| `sanitize-dump-payload`, `rdbchecksum`, `rdb-del-sync-files`, `repl-diskless-load`, `aof-timestamp-enabled`, `propagation-error-behavior`, `replica-ignore-disk-write-errors`, `no-appendfsync-on-rewrite`, `enable-protected-configs`, `enable-module-command` | are ignored, because kevy always takes the safe choice |
+| other directives of Redis and Valkey | tune what kevy does not have. They are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
 | an unknown directive, or a value that kevy does not have | is a fault |
 ";
 

@@ -69,13 +69,14 @@ pub mod replication;
 mod rewrite;
 mod save_points;
 mod settings;
+mod shutdown;
 mod sources;
 pub mod text;
 mod together;
 mod value;
 
 pub(crate) use configuration::DEFAULT_DATABASES;
-pub use configuration::{Configuration, Include, Permission};
+pub use configuration::{Configuration, Include, Permission, RedisFileChoice};
 pub use directive::Live;
 pub use directive::definition::Directive;
 pub use directive::row::{Row, rows};
@@ -88,6 +89,7 @@ pub use settings::{
     Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Search,
     Server, Settings,
 };
+pub use shutdown::ShutdownOptions;
 pub use sources::{ConfigFile, Inputs};
 pub use value::{Invalid, Kind};
 

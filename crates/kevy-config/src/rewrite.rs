@@ -263,6 +263,11 @@ mod tests {
             ("history-seconds", "60"),
             ("history-max-size", "5mb"),
             ("history-pinned", "yes"),
+            ("shutdown-on-sigterm", "save force"),
+            ("shutdown-on-sigint", "now"),
+            ("aof-load-truncated", "no"),
+            ("replica-serve-stale-data", "no"),
+            ("replica-announced", "no"),
             ("value-compression", "yes"),
             ("value-compression-eager", "yes"),
         ];

@@ -6,7 +6,7 @@ use crate::eviction::ClientMemory;
 use crate::monitoring::Percentile;
 use crate::{
     AppendFsync, DEFAULT_DATABASES, HandbackChoice, LogFormat, LogLevel, OutputLimits, Permission,
-    ReplicationRole, SavePoint,
+    RedisFileChoice, ReplicationRole, SavePoint, ShutdownOptions,
 };
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use kevy_engine::EventClasses;
@@ -123,6 +123,8 @@ pub struct Server {
     pub databases: u32,
     /// `shutdown-timeout`, in seconds.
     pub shutdown_timeout: u64,
+    pub shutdown_on_sigterm: ShutdownOptions,
+    pub shutdown_on_sigint: ShutdownOptions,
     pub debug_command: Permission,
     pub adaptive_shards: bool,
     pub pin_shards: bool,
@@ -160,6 +162,8 @@ impl Default for Server {
             optional_addresses: Vec::new(),
             databases: DEFAULT_DATABASES,
             shutdown_timeout: 10,
+            shutdown_on_sigterm: ShutdownOptions::default(),
+            shutdown_on_sigint: ShutdownOptions::default(),
             debug_command: Permission::Yes,
             adaptive_shards: true,
             pin_shards: true,
@@ -351,6 +355,7 @@ impl Default for Cluster {
 
 /// `[persistence]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Persistence {
     /// Whether writes are logged to disk.
     pub aof: bool,
@@ -362,8 +367,10 @@ pub struct Persistence {
     pub auto_aof_rewrite_min_size: u64,
     /// The save points at which additional snapshots are taken.
     pub save: Vec<SavePoint>,
-    /// The Redis files in `dir` to import at the first start. Only the first that exists is loaded.
+    /// The Redis files in `dir` to import at the first start. Only one is loaded.
     pub redis_files: Vec<String>,
+    /// Whether an append-only file of Redis is imported although its last command is incomplete.
+    pub aof_load_truncated: bool,
     /// The RDB file in `dir` that a server without a log saves.
     pub dbfilename: String,
     /// `stop-writes-on-bgsave-error`.
@@ -387,6 +394,7 @@ impl Default for Persistence {
             auto_aof_rewrite_min_size: 64 << 20,
             save: Vec::new(),
             redis_files: REDIS_FILES.map(String::from).into(),
+            aof_load_truncated: true,
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
             scrub_rate: 1024 * 1024,
@@ -416,6 +424,8 @@ pub struct Replication {
     pub replica_read_only: bool,
     /// In milliseconds; 0 allows any staleness.
     pub replica_max_staleness_ms: u64,
+    pub replica_serve_stale_data: bool,
+    pub replica_announced: bool,
     /// 0 disables the check.
     pub min_replicas_to_write: Option<u32>,
     pub min_replicas_max_lag_ms: u64,
@@ -435,6 +445,8 @@ impl Default for Replication {
             reconnect_window_ms: 60_000,
             replica_read_only: true,
             replica_max_staleness_ms: 0,
+            replica_serve_stale_data: true,
+            replica_announced: true,
             min_replicas_to_write: None,
             min_replicas_max_lag_ms: 10_000,
             credentials: Credentials::default(),
@@ -458,11 +470,13 @@ pub struct Metrics {
     pub listen: Option<SocketAddr>,
 }
 
-/// What `CONFIG REWRITE` must know about how the server was started.
+/// How the server was started, beyond the values of its settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Launch {
     /// Whether `threads` differs from the number of cores, so that a rewritten file must state it.
     pub overrides_threads: bool,
     /// Whether `--include` was given. Its files would be read after a rewritten file, and override it.
     pub(crate) has_include_flag: bool,
+    /// Which of the `redis_files` the first start loads.
+    pub redis_file: RedisFileChoice,
 }

@@ -108,6 +108,13 @@ impl Draft {
                 "give true",
             );
         }
+        if !self.settings.replication.replica_announced && self.settings.cluster.peers.is_some() {
+            self.fault(
+                self.origin_of(&["replica-announced"]),
+                "[replication] replica_announced = false: a group offers all its members to clients".into(),
+                "remove this setting, or run this server as a replica outside [cluster] peers",
+            );
+        }
         let (is_replica, elects) = (role == ReplicationRole::Replica, self.settings.elects());
         let names = ["replication-upstream", "replication-role"];
         // A cluster member needs no `upstream`: it finds its source by election, or from the writers of the key prefixes in `scopes`.

@@ -294,6 +294,10 @@ impl Transport for GlommioHost {
         self.has_reported_stop
     }
 
+    fn is_interrupted(&self) -> bool {
+        crate::startup::signals::is_interrupted()
+    }
+
     fn shutdown_aborted(&mut self) {
         self.mesh.doorbell().forget_signal();
     }

@@ -184,6 +184,7 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
     tracing::info!("Loading {}", source.display());
     let import = Import {
         bloom: settings.bloom,
+        refuses_truncated: !settings.persistence.aof_load_truncated,
         source,
         dir: PathBuf::from(&settings.server.dir),
         database: None,

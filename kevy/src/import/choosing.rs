@@ -1,12 +1,13 @@
 //! Chooses the data to load at startup, if the directory has several of: kevy's log, an RDB file saved by kevy, and Redis's files.
 
 use super::at_start::{Preload, last_change, load, load_redis_files};
+use super::source::Source;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
 use crate::startup::server_directory::ServerDirectory;
 use futures_lite::future::block_on;
-use kevy_config::Settings;
+use kevy_config::{RedisFileChoice, Settings};
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::file::{FileReader, Item, Step};
 use kevy_engine::value::EncodingLimits;
@@ -21,6 +22,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How much of an RDB file is read to find its `kevy-ver` and `ctime` fields, which show whether and when kevy wrote it.
 const HEAD_BYTES: u64 = 256;
+/// How far a modification time may lie after a recorded time that it really precedes, since both can be rounded.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(3);
 
 /// With the log on, imports RDB or AOF files if the directory has no kevy data. With the log off, returns the data to start with.
 pub(crate) fn load_at_start(
@@ -72,55 +75,98 @@ pub(crate) fn load_at_start(
     Ok(keyspaces.into_iter().map(preload).collect())
 }
 
-/// Orders the candidate files by precedence. Redis prefers the AOF, but kevy does not update it, so a newer RDB saved by kevy wins.
+/// Orders the candidate files by precedence.
 fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, String> {
-    let (mut names, dump) = (
+    let (mut names, dump_name) = (
         settings.persistence.redis_files.clone(),
-        directory.join(&settings.persistence.dbfilename),
+        &settings.persistence.dbfilename,
     );
-    let others = names
-        .iter()
-        .filter(|name| **name != settings.persistence.dbfilename);
-    let newest = others
-        .map(|name| (last_change(&directory.join(name)), name))
-        .max();
-    let (changed, other) = newest.map_or((None, ""), |(changed, name)| (changed, name.as_str()));
-    let Some(saved) = saved_by_kevy(&dump).filter(|_| changed <= last_change(&dump)) else {
-        return Ok(names);
+    let dump = directory.join(dump_name);
+    let others = names.iter().filter(|name| *name != dump_name);
+    let newest = others.filter_map(|name| Some((last_change(&directory.join(name))?, name)));
+    let (choice, head) = (settings.launch.redis_file, Head::of(&dump));
+    let is_dump_newer = match (newest.max(), head) {
+        (None, head) => Some(head.is_some_and(|head| head.is_own)),
+        // kevy does not update the append-only file, so its own dump can be newer whatever the configuration says.
+        (
+            Some((written, _)),
+            Some(Head {
+                begun,
+                is_own: true,
+            }),
+        ) => {
+            if Some(written) > last_change(&dump) {
+                Some(false)
+            } else {
+                // The modification times contradict the recorded one, as after a copy of the directory.
+                (written <= begun + Duration::from_secs(1)).then_some(true)
+            }
+        }
+        _ if choice == RedisFileChoice::First => Some(false),
+        _ if !dump.exists() => Some(choice == RedisFileChoice::NewerOrNone),
+        (Some((written, name)), Some(head)) => {
+            is_begun_after(head.begun, written, &directory.join(name))
+        }
+        (Some((written, _)), None) => (last_change(&dump) <= Some(written)).then_some(false),
     };
-    // The Redis file was modified after the save time stored inside kevy's RDB file, although the RDB file has the later
-    // modification time. Copying the directory can cause that, so refuse to guess which data is newer.
-    if changed > Some(saved) && !directory.join(LAYOUT_FILE).exists() {
+    if is_dump_newer.is_none() && !directory.join(LAYOUT_FILE).exists() {
         return Err(format!(
-            "it is not clear whether {} or {other} has the newer data: move the older one away",
-            settings.persistence.dbfilename
+            "it is not clear whether {dump_name} or the append-only file has the newer data: move the older one away"
         ));
     }
-    names.retain(|name| *name != settings.persistence.dbfilename);
-    names.insert(0, settings.persistence.dbfilename.clone());
+    if is_dump_newer == Some(true) {
+        names.retain(|name| name != dump_name && dump.exists());
+        names.insert(0, dump_name.clone());
+    }
     Ok(names)
 }
 
-/// The `ctime` of an RDB file, rounded up to the next second, or `None` if kevy did not write the file.
-fn saved_by_kevy(dump: &Path) -> Option<SystemTime> {
-    let mut start = Vec::new();
-    File::open(dump)
-        .ok()?
-        .take(HEAD_BYTES)
-        .read_to_end(&mut start)
-        .ok()?;
-    let (mut reader, mut is_own) = (FileReader::new(EncodingLimits::default()), false);
-    reader.push(&start);
-    while let Ok(Step::Item(item)) = reader.next() {
-        if let Item::Aux { name, value } = item {
-            is_own |= *name == *b"kevy-ver";
-            if is_own && *name == *b"ctime" {
-                let seconds = u64::try_from(parse_i64(&value)?).ok()?;
-                return UNIX_EPOCH.checked_add(Duration::from_secs(seconds + 1));
+/// Whether a dump of Redis that was `begun` then is newer than the append-only files at `aof`, which were last `written` then. `None`
+/// if their modification times are those of a copy.
+fn is_begun_after(begun: SystemTime, written: SystemTime, aof: &Path) -> Option<bool> {
+    if begun > written {
+        return Some(true);
+    }
+    // Redis writes one snapshot at a time, and never changes the base file of an append-only directory. So a base that was begun before
+    // the dump cannot have been modified after that.
+    let source = Source::find(aof).ok().filter(|_| aof.is_dir());
+    let base = source.as_ref().and_then(|source| source.files().next());
+    let is_copied = base.is_some_and(|(base, _)| {
+        Head::of(base).is_some_and(|head| head.begun < begun)
+            && last_change(base) > Some(begun + CLOCK_TOLERANCE)
+    });
+    (!is_copied).then_some(false)
+}
+
+/// What the start of an RDB file says about its writer.
+#[derive(Clone, Copy)]
+struct Head {
+    /// When the file was begun, rounded down to a second.
+    begun: SystemTime,
+    /// Whether kevy wrote it.
+    is_own: bool,
+}
+
+impl Head {
+    /// `None` if `file` is no RDB file, or records no time.
+    fn of(file: &Path) -> Option<Self> {
+        let mut start = Vec::new();
+        let mut file = File::open(file).ok()?.take(HEAD_BYTES);
+        file.read_to_end(&mut start).ok()?;
+        let (mut reader, mut is_own) = (FileReader::new(EncodingLimits::default()), false);
+        reader.push(&start);
+        while let Ok(Step::Item(item)) = reader.next() {
+            if let Item::Aux { name, value } = item {
+                is_own |= *name == *b"kevy-ver";
+                if *name == *b"ctime" {
+                    let seconds = u32::try_from(parse_i64(&value)?).ok()?;
+                    let begun = UNIX_EPOCH + Duration::from_secs(seconds.into());
+                    return Some(Self { begun, is_own });
+                }
             }
         }
+        None
     }
-    None
 }
 
 fn last_change_of_log(directory: &Path) -> Option<SystemTime> {

@@ -60,6 +60,9 @@ pub(crate) struct Import {
     /// The settings of the server that imports at its start. An append-only file omits the default parameters of new filters.
     #[arg(skip)]
     bloom: BloomDefaults,
+    /// Whether that server has `aof-load-truncated no`.
+    #[arg(skip)]
+    refuses_truncated: bool,
 }
 
 impl Import {
@@ -113,7 +116,11 @@ impl Import {
         for (path, is_last) in source.files() {
             loader.load(path, is_last, &mut progress)?;
         }
-        Ok(loader.finish())
+        let loaded = loader.finish();
+        if self.refuses_truncated && loaded.report.torn_bytes > 0 {
+            return Err(TransferError::TruncationRefused(self.source.clone()));
+        }
+        Ok(loaded)
     }
 
     pub(crate) fn opener() -> Opener {

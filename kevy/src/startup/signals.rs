@@ -6,7 +6,7 @@ use crate::glommio_host::mesh::Doorbell;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 
 /// Exit code after the second signal.
@@ -18,6 +18,14 @@ static CURRENT: Mutex<Option<Arc<[Doorbell]>>> = Mutex::new(None);
 /// Whether SIGTERM and SIGINT should still terminate the process if it is PID 1. It is cleared once real handlers are installed.
 static HAS_DEFAULT_ACTION: LazyLock<Arc<AtomicBool>> =
     LazyLock::new(|| Arc::new(AtomicBool::new(true)));
+
+/// The number of the last SIGTERM or SIGINT.
+static LAST: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
+
+/// Whether the last signal was SIGINT.
+pub(crate) fn is_interrupted() -> bool {
+    LAST.load(Ordering::SeqCst) == SIGINT as usize
+}
 
 /// Lets SIGTERM and SIGINT end the process also if it is PID 1, for which Linux drops the signals that have no handler.
 pub(crate) fn emulate_default_action() {
@@ -59,6 +67,7 @@ pub(crate) fn listen(doorbells: Arc<[Doorbell]>) {
 fn start_thread() -> io::Result<()> {
     let (mut signals, sender) = UnixStream::pair()?;
     for signal in [SIGTERM, SIGINT] {
+        signal_hook::flag::register_usize(signal, Arc::clone(&LAST), signal as usize)?;
         signal_hook::low_level::pipe::register(signal, sender.try_clone()?)?;
     }
     std::thread::Builder::new()

@@ -2,9 +2,11 @@
 
 use super::newer::{assert_holds_sample, sample};
 use super::{directory, succeeds, text};
+use kevy_tests::connection::request;
+use kevy_tests::contents::run;
 use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
-use kevy_tests::server::Spec;
+use kevy_tests::server::{Redis, Spec};
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -153,4 +155,75 @@ fn the_dump_that_the_settings_name_is_loaded_and_a_log_that_redis_would_ignore_i
         .into_iter()
         .fold(Spec::threads(2).durable(), Spec::arg);
     assert_holds_sample(&mut spec.start_in(data).connect());
+}
+
+/// The directory of a Redis whose append-only file has `k` as "aof", and whose dump has it as "dump".
+fn with_both_files() -> TempDir {
+    let redis = Redis::start_in(directory(), &["--appendonly", "yes"]);
+    run(&mut redis.connect(), "SET k aof");
+    let redis = Redis::start_in(redis.stop(), &[]);
+    run(&mut redis.connect(), "SET k dump");
+    run(&mut redis.connect(), "SAVE");
+    redis.stop()
+}
+
+fn set_modified(path: &Path, time: SystemTime) {
+    let file = fs::File::open(path).expect("it is there");
+    file.set_modified(time).expect("it is ours");
+}
+
+fn date_append_only_files(data: &Path, suffix: &str, time: SystemTime) {
+    let files = data.join("appendonlydir").read_dir().expect("it is there");
+    let paths = files.flatten().map(|file| file.path());
+    for path in paths.filter(|path| text(path).ends_with(suffix)) {
+        set_modified(&path, time);
+    }
+}
+
+#[test]
+fn the_dump_wins_if_it_was_begun_after_the_last_write_unless_appendonly_is_named() {
+    let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
+    for (written, config, expected) in [
+        (now - hour, "", "dump"),
+        (now + hour, "", "aof"),
+        (now - hour, "hz 10", "dump"),
+        (now + hour, "hz 10", "aof"),
+        (now - hour, "appendonly yes", "aof"),
+        (now + hour, "appendonly no", "dump"),
+    ] {
+        let data = with_both_files();
+        date_append_only_files(data.path(), "", now - hour);
+        date_append_only_files(data.path(), ".incr.aof", written);
+        // The dump's modification time does not count.
+        set_modified(&data.path().join("dump.rdb"), now + 2 * hour);
+        let mut spec = Spec::threads(1).durable();
+        if !config.is_empty() {
+            fs::write(data.path().join("redis.conf"), config).expect("it is writable");
+            spec = spec.arg("--config").arg(data.path().join("redis.conf"));
+        }
+        let found = spec.start_in(data).connect().run("GET k");
+        assert_eq!(found, Reply::bulk(expected), "{config:?} {written:?}");
+    }
+}
+
+#[test]
+fn the_start_is_refused_if_a_copy_has_hidden_which_of_redis_files_is_newer() {
+    let data = with_both_files();
+    let base = data.path().join("appendonlydir/appendonly.aof.1.base.rdb");
+    fs::copy(sample("redis-8.8.rdb"), base).expect("a sample, which is older than the dump");
+    date_append_only_files(data.path(), "", SystemTime::now() + Duration::from_hours(1));
+    let said = refusal(data.path());
+    assert!(said.contains("it is not clear whether dump.rdb"), "{said}");
+}
+
+#[test]
+fn a_truncated_append_only_file_is_refused_under_aof_load_truncated_no() {
+    let data = directory();
+    let file = [&request(&["SET", "k", "v"])[..], b"*3\r\n$3\r\nSET"].concat();
+    fs::write(data.path().join("appendonly.aof"), file).expect("the directory is writable");
+    let spec = Spec::threads(1).durable();
+    let strict = spec.clone().arg("--aof-load-truncated").arg("no");
+    let said = strict.end_in(data.path()).stderr;
+    assert!(said.contains("aof-load-truncated is no"), "{said}");
+    assert_eq!(spec.start_in(data).connect().run("GET k"), Reply::bulk("v"));
 }

@@ -65,6 +65,54 @@ fn a_shutdown_saves_what_redis_would_save() {
 }
 
 #[test]
+fn each_signal_shuts_down_with_its_own_options() {
+    for (spec, name, options, signal, is_kept) in [
+        (
+            Spec::threads(2),
+            "--shutdown-on-sigterm",
+            "save",
+            Signal::TERM,
+            true,
+        ),
+        (
+            Spec::threads(2),
+            "--shutdown-on-sigterm",
+            "save",
+            Signal::INT,
+            false,
+        ),
+        (
+            Spec::threads(2),
+            "--shutdown-on-sigint",
+            "save now",
+            Signal::INT,
+            true,
+        ),
+        (
+            saving(),
+            "--shutdown-on-sigint",
+            "nosave",
+            Signal::INT,
+            false,
+        ),
+        (
+            saving(),
+            "--shutdown-on-sigint",
+            "nosave",
+            Signal::TERM,
+            true,
+        ),
+    ] {
+        let spec = spec.arg(name).arg(options);
+        let server = spec.clone().start();
+        run(&mut server.connect(), "SET k v");
+        let (_, data) = server.stop(signal);
+        let found = spec.start_in(data).connect().run("EXISTS k").integer();
+        assert_eq!(found == 1, is_kept, "{name} {options} {signal:?}");
+    }
+}
+
+#[test]
 fn a_save_point_writes_a_file_that_redis_loads() {
     let server = Spec::threads(3).arg("--dbfilename").arg("a.rdb").start();
     let mut client = server.connect();

@@ -94,6 +94,14 @@ pub(super) static ROWS: &[Directive] = &[
     },
     Directive {
         section: "persistence",
+        key: "aof_load_truncated",
+        name: "aof-load-truncated",
+        kind: Kind::Switch(plain!(persistence.aof_load_truncated)),
+        about: "The first start loads an append-only file of Redis that ends in the middle of a command. Otherwise it is refused.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
         key: "stop_writes_on_bgsave_error",
         name: "stop-writes-on-bgsave-error",
         kind: Kind::Switch(plain!(persistence.stop_writes_on_bgsave_error)),

@@ -99,6 +99,24 @@ pub(super) static ROWS: &[Directive] = &[
     },
     Directive {
         section: "replication",
+        key: "replica_serve_stale_data",
+        name: "replica-serve-stale-data",
+        alias: Some("slave-serve-stale-data"),
+        kind: Kind::Switch(plain!(replication.replica_serve_stale_data)),
+        about: "A replica answers reads while its link to the primary is down. With scopes, turning this off makes an unset replica_max_staleness_ms 2000.",
+        ..ROW
+    },
+    Directive {
+        section: "replication",
+        key: "replica_announced",
+        name: "replica-announced",
+        kind: Kind::Switch(plain!(replication.replica_announced)),
+        live: Live::Fixed(RESTART),
+        about: "Redis Sentinel offers this replica to its clients. A member of a group cannot turn this off.",
+        ..ROW
+    },
+    Directive {
+        section: "replication",
         key: "min_replicas_to_write",
         name: "min-replicas-to-write",
         alias: Some("min-slaves-to-write"),

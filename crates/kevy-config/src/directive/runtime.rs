@@ -4,6 +4,7 @@ use super::definition::Directive;
 use super::fields::{number, plain};
 use super::{I32_MAX, Live, RESTART, ROW};
 use crate::Permission;
+use crate::ShutdownOptions;
 use crate::eviction::ClientMemory;
 use crate::value::{Field, Kind};
 use kevy_proto::log::MAX_DATABASES;
@@ -80,6 +81,36 @@ pub(super) static ROWS: &[Directive] = &[
             field: number!(server.shutdown_timeout: u64),
         },
         about: "How long a primary that is stopped waits for its replicas, or up to six times as long while the only other copy is catching up. 0: not at all.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "shutdown_on_sigterm",
+        name: "shutdown-on-sigterm",
+        kind: Kind::Notation {
+            parse: |settings, text| {
+                settings.server.shutdown_on_sigterm = ShutdownOptions::parse(text)?;
+                Ok(())
+            },
+            show: |settings| settings.server.shutdown_on_sigterm.text(),
+            expects: ShutdownOptions::EXPECTS,
+        },
+        about: "The options of `SHUTDOWN` with which SIGTERM stops the server.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "shutdown_on_sigint",
+        name: "shutdown-on-sigint",
+        kind: Kind::Notation {
+            parse: |settings, text| {
+                settings.server.shutdown_on_sigint = ShutdownOptions::parse(text)?;
+                Ok(())
+            },
+            show: |settings| settings.server.shutdown_on_sigint.text(),
+            expects: ShutdownOptions::EXPECTS,
+        },
+        about: "The options of `SHUTDOWN` with which SIGINT stops the server.",
         ..ROW
     },
     Directive {

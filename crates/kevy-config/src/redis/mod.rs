@@ -1,12 +1,11 @@
 //! Settings under Redis's names, from a `redis.conf`, a flag or a variable.
 //!
-//! A Redis directive is either in the settings table, translated, ignored, or a security feature that kevy lacks. The
+//! A Redis directive is either in the settings table, translated, ignored, or a protection that kevy lacks. The
 //! last kind prevents the server from starting.
 
 mod file;
 mod rewrite;
 
-use super::ReplicationRole;
 use super::configuration::is_file_name;
 use super::constants::CONSTANTS;
 use super::credentials;
@@ -14,6 +13,7 @@ use super::fault::{Origin, nearest, plain, quoted};
 use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
 use super::value::Kind;
+use super::{RedisFileChoice, ReplicationRole};
 use crate::directive::row::row_named;
 use crate::rows;
 pub(super) use file::is_redis_conf;
@@ -25,8 +25,37 @@ const IGNORED: &str = include_str!("ignored.txt");
 pub(crate) const SINGLE_SOURCE: &str = "replication-single-source";
 /// The directive, and the flag, that names further files.
 pub const INCLUDE: &str = "include";
+/// Directives that stand for a setting of another name.
+const TRANSLATED: [&str; 3] = [
+    "min-slaves-max-lag",
+    "cluster-replica-no-failover",
+    "cluster-slave-no-failover",
+];
 /// Security directives that kevy cannot honour. Every `tls-*` is treated the same way.
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
+/// Directives that protect data or readers in a way that kevy lacks, unless they have the given value, and what to do instead.
+const UNSUPPORTED: [(&str, &str, &str); 4] = [
+    (
+        "hide-user-data-from-log",
+        "no",
+        "kevy's log can name keys and commands, so restrict access to it, then remove this setting",
+    ),
+    (
+        "import-mode",
+        "no",
+        "kevy expires and evicts keys during an import by clients, so use REPLICAOF or `kevy import`, and remove this setting",
+    ),
+    (
+        "unixsocketgroup",
+        "",
+        "put the socket into a directory that has that group and the setgid bit, then remove this setting",
+    ),
+    (
+        "cluster-allow-pubsubshard-when-down",
+        "yes",
+        "kevy serves shard channels on every running member, so remove this setting",
+    ),
+];
 /// The directives that name the Redis data files to import at the first start, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
 /// Redis's defaults for persistence. A `redis.conf` that names one of them expects Redis's default for the other.
@@ -55,6 +84,8 @@ pub(super) struct DeferredDirectives {
     appendonly: Option<(bool, Origin)>,
     /// Where `protected-mode` was turned on, unless it was turned off later.
     protected_mode: Option<Origin>,
+    /// The same for `cluster-replica-no-failover`, which overrides `replica-priority`.
+    no_failover: Option<Origin>,
     /// The values of [`FILE_NAMES`].
     files: [Option<String>; 3],
     /// The distinct directives that were ignored, and the origin of the first.
@@ -68,6 +99,8 @@ pub fn other_names() -> impl Iterator<Item = &'static str> {
     constants
         .chain(credentials::NAMES.into_iter().flatten())
         .chain(PROTECTIONS)
+        .chain(UNSUPPORTED.map(|(name, ..)| name))
+        .chain(TRANSLATED)
         .chain(FILE_NAMES)
         .chain(IGNORED.split_ascii_whitespace())
         .chain([SINGLE_SOURCE])
@@ -129,8 +162,14 @@ impl Draft {
             "replicaof" | "slaveof" => self.follow(value, origin),
             "protected-mode" if is("yes") => self.deferred.protected_mode = Some(origin),
             "protected-mode" if is("no") => self.deferred.protected_mode = None,
-            "protected-mode" => {
-                let problem = format!("protected-mode cannot be {}", quoted(value));
+            "min-slaves-max-lag" => self.set_by_name("min-replicas-max-lag", value, origin),
+            "cluster-replica-no-failover" | "cluster-slave-no-failover"
+                if is("yes") || is("no") =>
+            {
+                self.deferred.no_failover = is("yes").then_some(origin);
+            }
+            "protected-mode" | "cluster-replica-no-failover" | "cluster-slave-no-failover" => {
+                let problem = format!("{name} cannot be {}", quoted(value));
                 self.fault(origin, problem, "give yes or no");
             }
             // Nothing to set: kevy notifies systemd whenever `NOTIFY_SOCKET` is set.
@@ -145,6 +184,15 @@ impl Draft {
             "loadmodule" => self.load_module(value, origin),
             "rename-command" => self.refuse_protection(name, "way to hide commands", origin),
             _ if is_for_tls(name) => self.refuse_protection(name, "TLS", origin),
+            _ if let Some((_, harmless, advice)) = UNSUPPORTED.iter().find(|it| it.0 == name) => {
+                if !is(harmless) {
+                    let problem = format!(
+                        "{name} {} promises a protection that kevy lacks",
+                        quoted(value)
+                    );
+                    self.fault(origin, problem, *advice);
+                }
+            }
             _ if CONSTANTS.iter().any(|it| it.name == name && is(it.value)) => {}
             _ => self.ignore(name, origin),
         }
@@ -240,6 +288,9 @@ impl Draft {
         }
         let deferred = std::mem::take(&mut self.deferred);
         self.choose_redis_files(&deferred);
+        if let Some(origin) = deferred.no_failover {
+            self.set_by_name("replica-priority", "0", origin);
+        }
         // `--no-aof` or `KEVY_AOF` may have overridden `appendonly`.
         if let Some((false, origin)) = deferred.appendonly
             && self.origin_of(&["appendonly"]) == origin
@@ -296,10 +347,19 @@ impl Draft {
                 file.clone_from(named);
             }
         }
-        // With `appendonly no`, which is Redis's default, Redis loads only the RDB file. An old AOF may be long out of date.
-        if (deferred.appendonly.as_ref()).map_or(deferred.has_redis_defaults, |(is_on, _)| !is_on) {
+        // With `appendonly no`, Redis loads only the RDB file. An old AOF may be long out of date.
+        let named = deferred
+            .appendonly
+            .as_ref()
+            .filter(|(_, origin)| *origin != Origin::Default);
+        if let Some((false, _)) = named {
             files.drain(..FILE_NAMES.len() - 1);
         }
+        self.settings.launch.redis_file = match named {
+            Some(_) => RedisFileChoice::First,
+            None if deferred.has_redis_defaults => RedisFileChoice::NewerOrNone,
+            None => RedisFileChoice::Newer,
+        };
     }
 }
 

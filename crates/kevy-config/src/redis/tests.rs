@@ -149,7 +149,10 @@ fn aof_is_enabled_by_silence_by_appendonly_yes_or_for_a_primary_with_save_points
 #[test]
 fn redis_conf_selects_the_same_rdb_and_aof_files_to_import_as_redis_would_load() {
     assert_eq!(
-        read("dbfilename a.rdb").settings.persistence.redis_files,
+        read("dbfilename a.rdb\nappendonly no")
+            .settings
+            .persistence
+            .redis_files,
         ["a.rdb"]
     );
     let files = read("appendonly yes\nappenddirname d")
@@ -157,6 +160,48 @@ fn redis_conf_selects_the_same_rdb_and_aof_files_to_import_as_redis_would_load()
         .persistence
         .redis_files;
     assert_eq!(files, ["d", "appendonly.aof", "dump.rdb"]);
+}
+
+#[test]
+fn only_a_configuration_that_names_appendonly_decides_between_the_files_of_redis() {
+    for (text, choice) in [
+        ("appendonly yes", RedisFileChoice::First),
+        ("appendonly no", RedisFileChoice::First),
+        ("save 60 1", RedisFileChoice::NewerOrNone),
+        ("port 7000", RedisFileChoice::NewerOrNone),
+    ] {
+        assert_eq!(read(text).settings.launch.redis_file, choice, "{text}");
+    }
+}
+
+#[test]
+fn protective_directives_under_other_names_are_honoured() {
+    let text = "min-slaves-max-lag 3\ncluster-replica-no-failover yes\nreplica-priority 100\nslave-serve-stale-data no";
+    let replication = read(text).settings.replication;
+    assert_eq!(replication.min_replicas_max_lag_ms, 3000);
+    assert_eq!(replication.replica_priority, Some(0));
+    assert!(!replication.replica_serve_stale_data);
+    let text = "cluster-slave-no-failover yes\ncluster-replica-no-failover no";
+    assert_eq!(read(text).settings.replication.replica_priority, None);
+}
+
+#[test]
+fn a_protection_that_kevy_lacks_refuses_the_start_only_if_it_is_turned_on() {
+    for (name, harmless, _) in UNSUPPORTED {
+        assert!(warnings(&format!("appendonly yes\n{name} \"{harmless}\"")).is_empty());
+        let other = if harmless == "yes" { "no" } else { "yes" };
+        let text = format!("{name} {other}");
+        assert!(resolve(&named("redis.conf", &text)).is_err(), "{text}");
+    }
+    let member = "cluster-peers a@127.0.0.1:7001\ncluster-node-id a\nappendonly yes";
+    assert!(resolve(&named("redis.conf", member)).is_ok());
+    assert!(
+        resolve(&named(
+            "redis.conf",
+            &format!("{member}\nreplica-announced no")
+        ))
+        .is_err()
+    );
 }
 
 #[test]

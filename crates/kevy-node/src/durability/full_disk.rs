@@ -25,6 +25,7 @@ impl Startup {
         let is_readable = if env.starts_as_replica() {
             position.is_some_and(|position| !position.history.is_unknown())
                 && env.settings().replication.replica_max_staleness_ms == 0
+                && env.settings().replication.replica_serve_stale_data
         } else {
             // With scopes, reads must wait too: which member owns each key prefix is known only once the log is open.
             !env.has_scopes()

@@ -10,6 +10,9 @@ pub(super) const READONLY: ErrorReply =
 pub(crate) const NOREPLICAS: ErrorReply =
     ErrorReply::text("NOREPLICAS Not enough good replicas to write.");
 const FENCED: ErrorReply = ErrorReply::text("NOREPLICAS primary lost quorum; writes fenced");
+const MASTERDOWN: ErrorReply = ErrorReply::text(
+    "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
+);
 pub(crate) const LOADING: ErrorReply =
     ErrorReply::text("LOADING Redis is loading the dataset in memory");
 
@@ -28,6 +31,8 @@ impl SharedStreams {
             let wanted = env.min_replicas();
             // If key prefixes have their own writers (scopes), `min_replicas_to_write` is checked for each key's scope instead.
             (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
+        } else if role.is_link_down() && !env.settings().replication.replica_serve_stale_data {
+            Some(MASTERDOWN)
         } else if !role.is_replica() && !role.is_incomplete() {
             stale_primary_error(env, lease)
         } else if role.is_hidden() || role.is_incomplete() {

@@ -34,9 +34,15 @@ pub(crate) struct Control {
     events: Vec<Event>,
 }
 
+/// Under `replica-serve-stale-data no`, a follower's link counts as down once it has not been up to date for this long.
+const LINK_DOWN_AFTER: Duration = Duration::from_secs(2);
+
 fn policy(cx: &Context<'_>) -> Policy {
     let settings = &cx.env.settings().replication;
-    let staleness = Duration::from_millis(settings.replica_max_staleness_ms);
+    let staleness = match settings.replica_max_staleness_ms {
+        0 if !settings.replica_serve_stale_data => LINK_DOWN_AFTER,
+        millis => Duration::from_millis(millis),
+    };
     Policy {
         min_replicas: settings.min_replicas_to_write.map(|count| count as usize),
         is_always: cx.env.settings().persistence.fsync() == AppendFsync::Always,

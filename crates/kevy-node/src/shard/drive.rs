@@ -347,7 +347,7 @@ impl Driver {
             Event::ShutdownRequested if host.borrow().is_shutdown_forced() => {
                 shard.handle_shutdown();
             }
-            Event::ShutdownRequested => shard.request_shutdown(),
+            Event::ShutdownRequested => shard.request_shutdown(host.borrow().is_interrupted()),
             Event::Disk { task, result } => {
                 self.operations -= usize::from(ends_here(task));
                 shard.handle_disk(task, result);

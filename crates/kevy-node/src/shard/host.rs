@@ -221,6 +221,11 @@ pub trait Transport {
         false
     }
 
+    /// Whether the signal behind [`Event::ShutdownRequested`] was SIGINT rather than SIGTERM.
+    fn is_interrupted(&self) -> bool {
+        false
+    }
+
     /// Called on shard 0 when a shutdown was aborted. The host must treat the next signal as the first again.
     fn shutdown_aborted(&mut self) {}
 

@@ -8,6 +8,7 @@ use crate::base::{Caller, NodeEvent};
 use crate::election::{Elector, Succession};
 use crate::exec::{Answer, ControlMessage, DirectoryRequest};
 use crate::replication::Replication;
+use kevy_config::ShutdownOptions;
 use kevy_elect::scope::UNSCOPED;
 use kevy_member::health::Unreplicated;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -57,11 +58,31 @@ pub(super) struct StopFlags {
 }
 
 impl Shard {
-    /// Handles SIGTERM or SIGINT. Called on every shard.
-    pub(super) fn request_shutdown(&mut self) {
-        if self.durability.has_save_points(&self.env) && !self.lifecycle.stop_flags.must_not_wait {
+    fn options_of_signal(&self, is_interrupt: bool) -> ShutdownOptions {
+        let server = &self.env.settings().server;
+        if is_interrupt {
+            server.shutdown_on_sigint
+        } else {
+            server.shutdown_on_sigterm
+        }
+    }
+
+    /// Whether SIGTERM, or with `is_interrupt` SIGINT, saves the RDB file.
+    pub(super) fn saves_on_signal(&self, is_interrupt: bool) -> bool {
+        match self.options_of_signal(is_interrupt).save {
+            Some(saves) => saves && self.durability.saves_dumps(),
+            None => self.durability.has_save_points(&self.env),
+        }
+    }
+
+    /// Handles SIGTERM, or with `is_interrupt` SIGINT. Called on every shard.
+    pub(super) fn request_shutdown(&mut self, is_interrupt: bool) {
+        let ShutdownOptions {
+            is_now, is_forced, ..
+        } = self.options_of_signal(is_interrupt);
+        if self.saves_on_signal(is_interrupt) && !self.lifecycle.stop_flags.must_not_wait {
             if self.env.id() == ShardId(0) {
-                self.request_job(DirectoryRequest::Shutdown { is_forced: false }, None);
+                self.request_job(DirectoryRequest::Shutdown { is_forced }, None);
                 self.handle_local();
             }
         } else if !self.may_have_replicas() || self.lifecycle.stop_flags.must_not_wait {
@@ -74,7 +95,11 @@ impl Shard {
                 self.handle_local();
             }
         } else if self.env.id() == ShardId(0) {
-            self.begin_shutdown(None);
+            if is_now {
+                self.shut_all_down();
+            } else {
+                self.begin_shutdown(None);
+            }
             self.handle_local();
         }
     }

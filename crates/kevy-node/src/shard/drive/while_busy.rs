@@ -77,7 +77,7 @@ fn handle_while_busy<H: Host>(
         }
         // The shutdown will save an RDB file, which must not hold a script's partial writes. So
         // defer it until the script ends, as Redis does.
-        Event::ShutdownRequested if shard.durability.has_save_points(&shard.env) => {
+        Event::ShutdownRequested if shard.saves_on_signal(host.borrow().is_interrupted()) => {
             return Some(event);
         }
         Event::ShutdownRequested => {

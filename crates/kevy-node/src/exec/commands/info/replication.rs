@@ -136,7 +136,10 @@ fn of_replica(
     fields.extend([
         ("slave_priority", priority.to_string()),
         ("slave_read_only", "1".into()),
-        ("replica_announced", "1".into()),
+        (
+            "replica_announced",
+            u8::from(shard.env.settings().replication.replica_announced).to_string(),
+        ),
     ]);
     let is_elected = shard.follows_redis() && shard.env.elects();
     let replicas = if is_elected {
