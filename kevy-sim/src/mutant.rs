@@ -148,6 +148,8 @@ pub enum Mutant {
     ShownUnloaded,
     /// A full sync goes on directly although earlier parts of its snapshot are still in the spool file.
     OvertakenSpool,
+    /// A replica follows a primary that has lost writes, without waiting for an operator.
+    AbandonedCopy,
 }
 
 impl Mutant {
@@ -217,6 +219,7 @@ impl Mutant {
             Self::UnadmittedJob => Mutation::UnadmittedJob,
             Self::ShownUnloaded => Mutation::ShownUnloaded,
             Self::OvertakenSpool => Mutation::OvertakenSpool,
+            Self::AbandonedCopy => Mutation::AbandonedCopy,
             Self::LostReleases
             | Self::LostReplies
             | Self::LateSync

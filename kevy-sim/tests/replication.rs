@@ -90,6 +90,11 @@ fn a_full_sync_that_overtakes_its_spool_is_found() {
     mutants::catch(replication, SEEDS, &[mutants::named("overtaken-spool")]);
 }
 
+#[test]
+fn a_replica_that_gives_up_writes_that_its_primary_has_lost_is_found() {
+    mutants::catch(replication, SEEDS, &[mutants::named("abandoned-copy")]);
+}
+
 /// The default sweep of a node that follows a Redis.
 const MIGRATIONS: u64 = 16;
 

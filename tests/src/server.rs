@@ -274,6 +274,18 @@ impl Redis {
         }
     }
 
+    /// Kills it, and starts it again on the same port and directory with these `arguments`.
+    pub fn restart(&mut self, arguments: &[&str]) {
+        self.process.signal(Signal::KILL);
+        self.process.wait();
+        let mut command = redis_command(self.port(), self.directory.path());
+        command.args(arguments);
+        self.process = Process::spawn("redis", command, self.directory.path());
+        if let Err(words) = wait_for_pong(&mut self.process, self.ports.first()) {
+            panic!("redis-server did not start again: {words}");
+        }
+    }
+
     /// Stops it and waits for its end; its files stay.
     pub fn stop(mut self) -> TempDir {
         self.process.signal(Signal::TERM);

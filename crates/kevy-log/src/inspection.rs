@@ -16,6 +16,7 @@ use crate::old::decisions::{Decided, Decision};
 use crate::old::survey::{Judgement, Survey, judge, short_ends, truncation};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun};
+use kevy_proto::replication::Position;
 
 /// The result of inspecting a data directory.
 #[derive(Clone, Debug)]
@@ -43,6 +44,8 @@ pub struct ShardInspection {
     pub manifest: Result<Manifest, DirectoryFault>,
     /// The snapshot if there is one, and the segments in order.
     pub files: Vec<FileInspection>,
+    /// The last replication position that can be read, also after damage.
+    pub last_position: Option<Position>,
     survey: Survey,
     /// The cross-shard transactions that the snapshot lists, by server run.
     pub(crate) snapshot_runs: Vec<SurveyedRun>,
@@ -242,6 +245,7 @@ async fn inspect_shard(
         shard,
         manifest: read_manifest(disk, layout, shard).await,
         files: Vec::new(),
+        last_position: None,
         survey: Survey::default(),
         snapshot_runs: Vec::new(),
         logged: Vec::new(),
@@ -263,6 +267,9 @@ async fn inspect_shard(
         };
         let reader = FileReader::new(files, expected, is_last);
         let visit = |header: &SegmentHeader, met: Met<'_>| {
+            if let Some((_, Entry::Position(position))) = met {
+                inspection.last_position = Some(position.clone());
+            }
             let decision = met.and_then(|(_, entry)| Decision::of(entry));
             let of_run = decision.map(|decision| (header.run, decision));
             inspection

@@ -45,6 +45,12 @@ pub use source::{
 };
 pub use wire::DecodedFrame;
 
+/// Hashes an address or an id with FNV-1a, which gives the same result in every release.
+pub fn fingerprint(text: &str) -> u32 {
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    text.bytes().fold(0x811c_9dc5, mix)
+}
+
 /// The limit on buffered pub/sub messages per replica: on the primary until they are sent, and on the replica until the
 /// preceding writes are applied. Further messages are dropped, but an empty buffer accepts one larger message.
 pub const PUBLICATION_BYTES: usize = 32 << 20;

@@ -30,6 +30,14 @@ pub(crate) fn stranger(expected: Addressee, found: Option<Addressee>) -> Option<
     ))
 }
 
+/// The error text if the primary has lost data that this replica has. `how` says what shows that.
+pub(crate) fn lost_data(how: &str) -> String {
+    format!(
+        "This replica keeps its copy, because the primary has lost data: {how}. Start the primary on its data, or promote this replica with \
+         REPLICAOF NO ONE. To give up the copy and follow the primary as it is, repeat REPLICAOF host port"
+    )
+}
+
 /// The messages that were logged lately.
 #[derive(Debug, Default)]
 pub struct RateLimit(Vec<(String, Instant)>);

@@ -108,6 +108,40 @@ impl History {
         self.branches.retain(|branch| branch.start <= offset);
     }
 
+    /// Puts a branch without entries before all others, which changes the meaning of no offset. A full history loses its oldest branch.
+    pub fn prepend(&mut self, id: HistoryId) {
+        if self.branches.len() == MAX_BRANCHES {
+            self.branches.remove(0);
+        }
+        if let Some(&first) = self.branches.first() {
+            self.branches.insert(0, Branch { id, ..first });
+        }
+    }
+
+    /// Undoes [`History::prepend`], if `read` recognizes the id of the first branch.
+    pub fn take_prepended<T>(&mut self, read: impl FnOnce(HistoryId) -> Option<T>) -> Option<T> {
+        let found = read(self.branches.first()?.id)?;
+        self.branches.remove(0);
+        Some(found)
+    }
+
+    /// Whether this history, which ends at offset `last`, has all entries of `other` up to `offset`.
+    pub fn contains(&self, last: u64, other: &Self, offset: u64) -> bool {
+        // Where a branch begins exactly at `offset`, that offset belongs to the previous branch too.
+        let has_branch = other.branches.iter().enumerate().any(|(at, branch)| {
+            let next = other.branches.get(at + 1);
+            (branch.start..=next.map_or(u64::MAX, |next| next.start)).contains(&offset)
+                && self.judge(Some(branch.id), Some(branch.epoch), offset, last)
+                    == Continuity::Continues
+        });
+        has_branch || offset == 0
+    }
+
+    /// Whether this history has forgotten the branch on which it passed `offset`, because too many have followed.
+    pub fn has_forgotten(&self, offset: u64) -> bool {
+        self.branches.len() == MAX_BRANCHES && offset <= self.branches[0].start
+    }
+
     /// The newest branch, which has the current replication id.
     pub fn tip(&self) -> Option<&Branch> {
         self.branches.last()

@@ -70,7 +70,16 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
             "ERR a majority of the members is intact, *",
         ],
     ),
-    ("REPLICAOF", &["ERR the data is not complete: *"]),
+    (
+        "REPLICAOF",
+        &[
+            "ERR the data is not complete: *",
+            "ERR the link to the Redis is down, *",
+            "ERR another role change is in progress",
+            "ERR the other node cannot be reached: *",
+            "ERR it timed out. Check that the other node is reachable and not lagging, and try again",
+        ],
+    ),
     (
         "MOVE-SCOPE",
         &[

@@ -451,7 +451,7 @@ pub(super) async fn pop(play: Rc<Play>, client: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Has snapshots and logs written, now and then removes all keys, looks at the nodes.
+/// Has snapshots and logs written, now and then removes all keys, looks at the nodes, and releases replicas that wait.
 pub(super) async fn administrate(play: Rc<Play>, client: u32) -> Result<(), Failure> {
     let replicas = play.options().replicas;
     let mut visitors: Vec<_> = (0..=replicas)
@@ -460,6 +460,9 @@ pub(super) async fn administrate(play: Rc<Play>, client: u32) -> Result<(), Fail
     let mut rng = Rng::from_seed(play.context.options.seed ^ 0xad31);
     while !play.over.get() {
         sleep(play.options().lasts / 12).await;
+        for visitor in &mut visitors {
+            super::operator::release(&play, visitor).await?;
+        }
         if rng.below(1000) < play.options().flush_permille {
             play.note(Fact::Flushing);
             visitors[0].ask(vec![request(["FLUSHALL"])]).await?;

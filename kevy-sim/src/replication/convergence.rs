@@ -31,6 +31,8 @@ pub(super) async fn audit(play: &Play, client: u32) -> Result<(), Violation> {
     while waited < CONVERGE_WITHIN {
         let mut behind = Vec::new();
         for replica in left {
+            let released = super::operator::release(play, replica).await;
+            released.map_err(|failure| Violation::new("liveness", format!("{failure:?}")))?;
             match compare(&mut primary[0], replica).await? {
                 None => {}
                 Some(reason) => {

@@ -12,6 +12,7 @@ mod convergence;
 mod databases;
 mod flaps;
 mod observer;
+mod operator;
 mod options;
 mod renames;
 mod troubles;
@@ -42,6 +43,7 @@ use kevy_config::{AppendFsync, ReplicationRole, Settings};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use observer::Observer;
+use operator::Operator;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -75,6 +77,7 @@ pub(crate) fn is_replica(name: &str) -> bool {
 pub(crate) struct Play {
     context: Context,
     observer: Observer,
+    operator: Operator,
     /// Those of the primary.
     power_losses: PowerLosses,
     facts: RefCell<Vec<Fact>>,
@@ -139,6 +142,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let play = Rc::clone(&stage.play);
     let _events = events::subscribe(&context.marks, move |name, event| {
         play.observer.see_event(name, event);
+        operator::see_event(&play, name, event);
     });
     let _log = run.keep_text.then(|| node_log::capture(&context.trace));
     let mut sim = stage.sim();
@@ -180,6 +184,7 @@ impl Stage {
         };
         let play = Rc::new(Play {
             observer: Observer::default(),
+            operator: Operator::default(),
             power_losses: PowerLosses::default(),
             facts: RefCell::default(),
             violations: RefCell::default(),

@@ -1,5 +1,6 @@
 //! kevy follows a redis-server, or a scripted primary where the moment or the bytes matter, and cuts over.
 
+mod copies;
 mod documents;
 mod groups;
 mod late_fields;

@@ -3,6 +3,7 @@
 mod backlog;
 mod basics;
 mod commands;
+mod copies;
 mod derived_effects;
 mod edge_cases;
 mod events;

@@ -116,7 +116,9 @@ const OF_MODULES: [(&str, &str); 3] = [
 ];
 
 /// Commands that take more than in redis-server 7.0: WITHSCORE came with 7.2, and Redis 8 looks for keys in a command without arguments.
+/// `REPLICAOF NO ONE FORCE` is kevy's own.
 const LATER_ARITY: &[(&str, i64)] = &[
+    ("replicaof", -3),
     ("zrank", -3),
     ("zrevrank", -3),
     ("command|getkeys", -3),

@@ -200,6 +200,13 @@ impl Keyspace {
         self.deadlines.len() + self.others.total().expiring
     }
 
+    /// Number of keys that have not expired. It takes time for each one that has, which a replica keeps until its primary removes it.
+    pub fn live_len(&self, now: Now) -> usize {
+        let tables = self.tables();
+        let expired = tables.map(|table| table.deadlines.within(0..now.unix.0).count());
+        self.len().saturating_sub(expired.sum())
+    }
+
     /// Whether every key of the selected database has a deadline.
     pub(crate) fn is_all_volatile(&self) -> bool {
         self.tables_of(self.database)

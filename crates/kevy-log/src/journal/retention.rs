@@ -84,12 +84,6 @@ impl Journal {
         self.release_segments();
     }
 
-    /// Drops the replication backlog, and stops tracking offsets until a replication position is logged again.
-    pub fn end_backlog(&mut self) {
-        self.retention.index.note_position(&Position::doubtful());
-        self.release_segments();
-    }
-
     /// Makes the next snapshot drop all current segments from the replication backlog. Call it when a segment is damaged, or when a full
     /// sync may move the segments to `kevy.replaced.*`.
     pub fn retain_no_present_segment(&mut self) {

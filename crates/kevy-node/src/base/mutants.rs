@@ -136,6 +136,8 @@ pub enum Mutation {
     ShownUnloaded,
     /// A full sync goes on directly although earlier parts of its snapshot are still in the spool file.
     OvertakenSpool,
+    /// A replica follows a primary that has lost writes, without waiting for an operator.
+    AbandonedCopy,
 }
 
 impl Env {

@@ -56,13 +56,21 @@ impl Log {
             return;
         }
         self.trim_backlog(env.settings().replication.replication_buffer_size, None);
-        if self.has_outrun_earlier_replicas() {
-            self.journal.end_backlog();
+        self.drop_outrun_backlog();
+    }
+
+    /// Keeps no superseded segments once no replica of the previous run could resume from them. The offsets are still counted, so
+    /// that such a replica can tell that this server has all its writes.
+    pub(crate) fn drop_outrun_backlog(&mut self) {
+        if let Some(snapshot) = self.journal.config().manifest.snapshot
+            && self.has_outrun_earlier_replicas()
+        {
+            self.journal.forget_backlog_before(snapshot.position);
         }
     }
 
     /// Whether the backlog has lost the first entry that this node wrote as primary, so that earlier replicas cannot resume.
-    pub(crate) fn has_outrun_earlier_replicas(&self) -> bool {
+    fn has_outrun_earlier_replicas(&self) -> bool {
         let Some(position) = self.journal.stream_position() else {
             return false;
         };

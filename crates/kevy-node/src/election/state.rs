@@ -103,10 +103,11 @@ impl ElectionState {
                     cx.replication.abort_failover(caller);
                 }
             }
-            (RoleRequest::Follow { .. } | RoleRequest::Lead, Some(elector))
+            (RoleRequest::Follow { .. } | RoleRequest::Lead { .. }, Some(elector))
                 if elector.leads()
                     && !cx.replication.is_replica()
-                    && (*role_request != RoleRequest::Lead || cx.replication.follows_redis()) =>
+                    && (matches!(role_request, RoleRequest::Follow { .. })
+                        || cx.replication.follows_redis()) =>
             {
                 if elector.is_changing_role(cx.replication) {
                     let busy = "ERR another role change is in progress";
@@ -115,7 +116,7 @@ impl ElectionState {
                     cx.replication.request_role(cx.env, caller, role_request);
                 }
             }
-            (RoleRequest::Follow { .. } | RoleRequest::Lead | RoleRequest::Decided, _) => {
+            (RoleRequest::Follow { .. } | RoleRequest::Lead { .. } | RoleRequest::Decided, _) => {
                 let text = format!("ERR {ELECTED}. Only the primary can follow a Redis");
                 cx.replication
                     .reply(caller, Err(ErrorReply::Other(text.into())));

@@ -79,6 +79,7 @@ impl Replication {
         }
         match effect {
             SinkEffect::Connect(link) => {
+                self.protect_copy(cx);
                 if let Role::Replica(following) = &self.role
                     && let Some(upstream) = &following.upstream
                 {
@@ -92,6 +93,7 @@ impl Replication {
             SinkEffect::Attached { history, .. } => {
                 tracing::info!("Partial resync: continuing from this node's offset");
                 self.source.adopt(history, self.applied_offset(), false);
+                self.note_copy(cx.env.elects());
                 self.log_position(cx.env, cx.log);
             }
             SinkEffect::Apply(mut entry) => {
@@ -180,7 +182,10 @@ fn empty_entry() -> bytes::Bytes {
 }
 
 fn report_sink(env: &Env, report: &SinkReport) {
-    let is_refusal = matches!(report, SinkReport::Refused(_) | SinkReport::UnknownPeer);
+    let is_refusal = matches!(
+        report,
+        SinkReport::Refused(_) | SinkReport::UnknownPeer | SinkReport::LostData(_)
+    );
     if is_refusal && !env.logs_refusal(report) {
         return;
     }

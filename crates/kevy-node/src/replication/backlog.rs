@@ -70,11 +70,8 @@ impl Replication {
             || env.elects()
             || env.has_scopes();
         // As in Redis, a primary keeps no backlog until its first replica has connected.
-        if !self.disk.is_shared
-            && let Some(snapshot) = log.journal().config().manifest.snapshot
-            && log.has_outrun_earlier_replicas()
-        {
-            log.forget_backlog_before(snapshot.position);
+        if !self.disk.is_shared {
+            log.drop_outrun_backlog();
         }
         self.disk.superseded_bytes = log.journal().superseded_bytes();
         self.note_logged(log);

@@ -202,14 +202,14 @@ impl Replication {
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         match change.filter(|change| is_overdue(change)).map(|change| (&change.role_request, &change.step)) {
             None => {}
-            Some((RoleRequest::Lead, step @ (Step::Stopping(_) | Step::AwaitingMajority))) => {
+            Some((RoleRequest::Lead { .. }, step @ (Step::Stopping(_) | Step::AwaitingMajority))) => {
                 // The record of the cut-over cannot be recalled from the network, so its outcome is as uncertain as that of a write.
                 let why = if *step == Step::AwaitingMajority { UNCONFIRMED } else { UNREPLICATED };
                 self.is_stopping = false;
                 self.take_next(ShardMessage::Resume);
                 self.fail_change(why);
             }
-            Some((RoleRequest::Lead, _)) => self.cut_over_unless_reachable(env, false),
+            Some((RoleRequest::Lead { .. }, _)) => self.cut_over_unless_reachable(env, false),
             Some(_) => self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again"),
         }
     }
@@ -282,7 +282,7 @@ impl Replication {
     /// Continues the change once the node has stopped following (if `followed`) or writing.
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
-            Next::Lead(Epoch(0)) if let Err(why) = self.check_documents() => {
+            Next::Lead(Epoch(0)) if let Err(why) = self.check_cut_over() => {
                 self.take_next(ShardMessage::Resume);
                 self.fail_change(&why);
             }

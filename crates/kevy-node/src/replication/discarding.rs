@@ -8,7 +8,7 @@ use crate::base::{Env, NodeEvent};
 use crate::durability::{Log, SaveKind};
 use kevy_log::{AsideJob, AsideReason, Checkpoint, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::mutant;
-use kevy_proto::replication::{Continuity, History, HistoryId, Position};
+use kevy_proto::replication::{History, HistoryId, Position};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -53,16 +53,8 @@ pub(super) fn redis_branch(random: u128) -> HistoryId {
 /// Why the data at `offset` of `history` must be preserved before `new` replaces it. `None` if `new` contains all of its writes.
 fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> {
     let branches = history.branches();
-    // Check whether the primary's history continues ours at `offset`. If a failover happened exactly there, the offset belongs to both the
-    // old and the new replication id (branch), so try each branch that includes it.
-    let is_contained = branches.iter().enumerate().any(|(at, branch)| {
-        let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
-        let (id, epoch) = (Some(branch.id), Some(branch.epoch));
-        (branch.start..=end).contains(&offset)
-            && new.history.judge(id, epoch, offset, new.offset) == Continuity::Continues
-    });
     let mut theirs = new.history.branches().iter();
-    if is_contained || offset == 0 {
+    if new.history.contains(new.offset, history, offset) {
         None
     } else if theirs.any(|theirs| branches.iter().any(|ours| ours.id == theirs.id)) {
         Some(AsideReason::Diverged)

@@ -37,12 +37,6 @@ impl Replication {
         }
     }
 
-    /// Holds the writes of a node that has just started and is about to lead.
-    pub(super) fn hold_for_promotion(&mut self, env: &Env) {
-        self.hold_for_handover();
-        self.hold_for_successor(env);
-    }
-
     pub(super) fn hold_for_replicas(&mut self, env: &Env) {
         let until = env.now().monotonic + HOLD_LIMIT;
         self.hold = Some(Hold::Replicas { until });

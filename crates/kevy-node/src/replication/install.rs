@@ -276,6 +276,7 @@ impl Replication {
         }
         self.install = None;
         self.source.adopt(position.history, position.offset, true);
+        self.note_copy(env.elects());
         self.integrity = Integrity::Intact;
         if let Some(sink) = self.sink_mut() {
             // Report the snapshot as installed, but not yet as durable. It is usable after a crash only together with its replication

@@ -163,7 +163,7 @@ impl Replication {
     /// Logs the current replication position.
     pub(super) fn log_position(&mut self, env: &Env, log: &mut Log) {
         self.stream_appended(log);
-        let known = self.position();
+        let known = self.stored_position();
         let offset = known.as_ref().map(|position| position.offset);
         let position = known.unwrap_or_else(Position::doubtful);
 

@@ -29,6 +29,7 @@ mod logging;
 pub(crate) mod messages;
 mod node;
 mod pacing;
+mod provenance;
 mod publications;
 mod redis;
 mod refusal;
@@ -55,6 +56,7 @@ pub(crate) use events::Notice;
 pub use full_sync::SENDING_FILE;
 pub(crate) use links::Side;
 pub use links::needs_fresh_address;
+pub(crate) use provenance::is_promoted;
 pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, ReportedRole};
@@ -91,6 +93,7 @@ use links::Links;
 use logging::Marks;
 use node::Node;
 use parking_lot::Mutex;
+use provenance::Provenance;
 use publications::Relaying;
 use redis::{Redis, SharedRedis};
 pub(crate) use role::NodeRole;
@@ -132,6 +135,7 @@ pub(crate) struct Replication {
     budget: apply::Budget,
     reads: Reads,
     integrity: Integrity,
+    provenance: Provenance,
     /// The node is a member that started empty or with repaired files, and has not caught up since.
     is_incomplete: bool,
     /// The node is not ready until it has all that its primary had at this time: that of its start, or of the last `REPLICAOF`.
@@ -226,6 +230,7 @@ impl Replication {
         shared: Arc<SharedStreams>,
         history: History,
         offset: u64,
+        provenance: Provenance,
     ) -> Self {
         cx.log.begin_streaming();
         cx.log.set_stream_offset(offset);
@@ -251,6 +256,7 @@ impl Replication {
             budget: apply::Budget::default(),
             reads: Reads::Served,
             integrity: Integrity::Intact,
+            provenance,
             is_incomplete: false,
             must_reach: Some(Instant::default()),
             node: Node::default(),

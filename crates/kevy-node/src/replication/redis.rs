@@ -11,12 +11,11 @@ mod documents;
 mod fields;
 mod group;
 mod refetch;
+mod unsynced;
 mod work;
 
 use super::backlog::tail_bytes;
-use super::change::Next;
 use super::config::new_sink;
-use super::cut_over;
 use super::dataset::Integrity;
 use super::events::Event;
 use super::messages::NodeMessage;
@@ -45,6 +44,8 @@ pub(crate) enum RedisStep {
     Follow { anew: bool },
     /// The Redis's snapshot is loaded, and begins the history with this id.
     Loaded(HistoryId),
+    /// The Redis has accepted a partial resync. It may be another process than before.
+    Continued,
     /// An elected primary records the state of its link in the history.
     RecordLink,
     /// An elected primary stops following the Redis.
@@ -98,8 +99,6 @@ pub(super) struct Redis {
     was_streaming: bool,
     /// On an elected primary: the progress of loading the last snapshot.
     load: Load,
-    /// The node was promoted from a replica of this Redis before it restarted, and is about to become primary again.
-    is_cut_over: bool,
 }
 
 impl Redis {
@@ -133,7 +132,6 @@ impl Redis {
             refetch: refetch::Refetch::default(),
             was_streaming: false,
             load: Load::Whole,
-            is_cut_over: false,
         }
     }
 
@@ -182,10 +180,11 @@ impl Replication {
         Some(&self.redis.as_ref()?.upstream)
     }
 
-    /// Whether this node already follows this Redis and the link has not halted, so that `REPLICAOF` has nothing to do.
+    /// Whether this node already follows this Redis and the link waits for no operator, so that `REPLICAOF` has nothing to do.
     pub(super) fn follows_redis_at(&self, host: &str, port: u16) -> bool {
         let is_it = |upstream: &Upstream| upstream.host == host && upstream.port_base == port;
-        self.psync().is_some_and(|psync| !psync.is_halted())
+        self.psync()
+            .is_some_and(|psync| !psync.is_halted() && !psync.keeps_copy())
             && self.redis_upstream().is_some_and(is_it)
     }
 
@@ -232,45 +231,7 @@ impl Replication {
         });
         self.restart_discovery(env, usual.as_ref());
         self.recall_members(env);
-        let is_cut_over = self
-            .history()
-            .tip()
-            .is_some_and(|tip| cut_over::is_after(tip.id, &upstream));
         self.enter_redis(env, upstream, false);
-        if is_cut_over {
-            self.lead_again(env);
-        }
-    }
-
-    /// Becomes primary again after a restart, when the configuration still names the Redis that this node followed before its promotion.
-    fn lead_again(&mut self, env: &Env) {
-        self.hold_for_promotion(env);
-        if let Some(redis) = &mut self.redis
-            && let Some(psync) = &mut redis.psync
-        {
-            tracing::warn!(
-                "Starting as a primary: this server was cut over from {}, and following it again would discard the later writes. Remove replicaof from the configuration, or send REPLICAOF to follow it all the same",
-                redis.upstream
-            );
-            psync.stop(env.now().monotonic);
-            redis.is_cut_over = true;
-            self.begin_decided_change(Next::Lead(Epoch(0)));
-        }
-    }
-
-    /// The history id for a promotion, if the node has been following a Redis.
-    pub(super) fn cut_over_branch(&self, env: &Env, random: u64) -> Option<HistoryId> {
-        let followed = self.redis_upstream()?;
-        let configured = env
-            .settings()
-            .replication
-            .upstream
-            .as_deref()
-            .and_then(by_client_port);
-        Some(cut_over::branch_after(
-            [followed, configured.as_ref().unwrap_or(followed)],
-            random,
-        ))
     }
 
     /// Starts to follow a Redis, once the node has stopped following (if `followed`) or writing.
@@ -288,6 +249,11 @@ impl Replication {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
             RedisStep::Loaded(branch) => self.begin_history(cx.env, branch),
+            RedisStep::Continued if self.follows_redis() && self.is_replica() => {
+                self.note_copy(cx.env.elects());
+                self.log_position(cx.env, cx.log);
+            }
+            RedisStep::Continued => {}
             RedisStep::RecordLink => self.record_link(cx),
             RedisStep::Leave => {
                 self.leave_redis(cx.env);
@@ -305,6 +271,7 @@ impl Replication {
         if !cx.env.elects() {
             self.abandon_full_sync();
             self.restart_discovery(cx.env, None);
+            self.provenance.forget();
         }
         // When switching from one Redis to another, keep the `PSYNC` state, because the new server may accept a partial resync from the
         // same offset.
@@ -370,6 +337,7 @@ impl Replication {
             *sink = new_sink(env, None);
             sink.stop();
         }
+        self.note_copy(env.elects());
         self.integrity = Integrity::Intact;
         self.node.end_sync();
     }
@@ -396,7 +364,7 @@ impl Replication {
                 );
             } else if psync.is_halted() {
                 tracing::warn!("The link had stopped: the primary's later writes are not here");
-            } else if was_down && !redis.is_cut_over {
+            } else if was_down {
                 tracing::warn!("The link was down: the primary may have writes that are not here");
             }
         }
@@ -405,9 +373,13 @@ impl Replication {
     /// Starts the handshake on a new connection to the Redis. Returns false if the connection is not expected.
     pub(super) fn redis_connected(&mut self, env: &Env, link: LinkId) -> bool {
         let credentials = env.settings().replication.credentials.clone();
+        let origin = self.provenance.origin();
         let Some(psync) = self.psync_mut().filter(|psync| psync.awaits(link)) else {
             return false;
         };
+        if !env.elects() {
+            psync.protect(origin);
+        }
         let login = login(env, &credentials);
         psync.handle_connected(&login, env.now().monotonic);
         true

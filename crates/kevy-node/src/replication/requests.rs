@@ -30,7 +30,10 @@ pub enum RoleRequest {
         port: u16,
     },
     /// Become a primary (`REPLICAOF NO ONE`).
-    Lead,
+    Lead {
+        /// Whether to do so even if a Redis that still runs has later writes.
+        is_forced: bool,
+    },
     /// Swap roles with a replica, once it has all entries (`FAILOVER`).
     FailOver {
         /// The replica's name or address.
@@ -67,7 +70,7 @@ impl Replication {
         }
         let until = match role_request {
             RoleRequest::FailOver { timeout, .. } => Some(now + *timeout),
-            RoleRequest::Follow { .. } | RoleRequest::Lead => Some(now + ASK_TIMEOUT),
+            RoleRequest::Follow { .. } | RoleRequest::Lead { .. } => Some(now + ASK_TIMEOUT),
             RoleRequest::Abort | RoleRequest::Decided => None,
         };
         let change = |step| Change {
@@ -77,19 +80,19 @@ impl Replication {
             until,
         };
         match role_request {
-            RoleRequest::Lead if !is_replica && !follows_redis => self.reply(caller, Ok(())),
+            RoleRequest::Lead { .. } if !is_replica && !follows_redis => self.reply(caller, Ok(())),
             RoleRequest::Follow { .. } if is_followed => self.reply(caller, Ok(())),
-            RoleRequest::Lead if is_incomplete && env.elects() => self.refuse_change(
+            RoleRequest::Lead { .. } if is_incomplete && env.elects() => self.refuse_change(
                 caller,
                 "ERR the data is not complete: wait until master_link_status is up. If the Redis is lost, start a new group from a `kevy restore` to before this sync",
             ),
-            RoleRequest::Lead if is_incomplete => {
+            RoleRequest::Lead { .. } if is_incomplete => {
                 let error = ErrorReply::Other(format!("ERR {INCOMPLETE}").into());
                 self.reply(caller, Err(error));
             }
-            RoleRequest::Lead => {
+            RoleRequest::Lead { is_forced } => {
                 self.node.change = Some(change(Step::Asking));
-                match self.unsynced_redis() {
+                match self.unsynced_redis().filter(|_| !is_forced) {
                     Some(address) => self.ask_node(env, &address, &["PING"]),
                     None => self.stop_to_lead(env),
                 }

@@ -4,6 +4,7 @@ use super::config::new_sink;
 use super::cut_over;
 use super::dataset::{Integrity, Reads};
 use super::events::Event;
+use super::provenance::Provenance;
 use super::redis::by_client_port;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role, SharedStreams};
@@ -19,8 +20,9 @@ impl Replication {
     pub(crate) fn start(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
-        recovered: Option<Position>,
+        mut recovered: Option<Position>,
     ) -> Option<Self> {
+        let provenance = Provenance::recover(recovered.as_mut(), cx.env.settings());
         let is_doubtful = recovered.as_ref().is_some_and(Position::is_doubtful);
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
@@ -40,6 +42,7 @@ impl Replication {
                 recovered,
                 is_doubtful,
                 None,
+                Provenance::default(),
             ));
         }
         if cx.env.has_scopes() {
@@ -47,8 +50,16 @@ impl Replication {
         }
         warn_of_member_data(cx.env, recovered.as_ref());
         let settings = &mut cx.env.settings_mut().replication;
+        if provenance.is_promoted() {
+            tracing::warn!(
+                "Starting as a primary: this server was promoted, and following {} again would discard the later writes. Remove that primary from the configuration, or send REPLICAOF to follow it all the same",
+                settings.upstream.as_deref().unwrap_or_default()
+            );
+            return Some(Self::lead_from(cx, shared, recovered, provenance));
+        }
         if let Some(upstream) = settings.upstream.as_deref().and_then(by_client_port) {
-            let mut replica = Self::start_as_replica(cx, shared, recovered, is_doubtful, None);
+            let mut replica =
+                Self::start_as_replica(cx, shared, recovered, is_doubtful, None, provenance);
             replica.start_by_client_port(cx.env, upstream);
             return Some(replica);
         }
@@ -79,6 +90,7 @@ impl Replication {
             recovered,
             is_doubtful,
             upstream,
+            provenance,
         ))
     }
 
@@ -100,6 +112,15 @@ impl Replication {
         shared: Arc<SharedStreams>,
         recovered: Option<Position>,
     ) -> Self {
+        Self::lead_from(cx, shared, recovered, Provenance::default())
+    }
+
+    fn lead_from(
+        cx: &mut Context<'_>,
+        shared: Arc<SharedStreams>,
+        recovered: Option<Position>,
+        provenance: Provenance,
+    ) -> Self {
         let is_empty = cx.stores.are_empty();
         let (mut history, offset) = match recovered {
             Some(position) => (position.history, position.offset),
@@ -117,7 +138,7 @@ impl Replication {
         } else {
             unelected
         };
-        let mut primary = Self::new(cx, shared, history, offset);
+        let mut primary = Self::new(cx, shared, history, offset, provenance);
         primary.source.lead(branch, epoch);
         primary.log_position(cx.env, cx.log);
         primary
@@ -168,6 +189,7 @@ impl Replication {
         recovered: Option<Position>,
         is_doubtful: bool,
         upstream: Option<Upstream>,
+        provenance: Provenance,
     ) -> Self {
         let position = match recovered {
             Some(position) => Some(position),
@@ -180,7 +202,7 @@ impl Replication {
             Some(position) => (position.history.clone(), position.offset),
             None => (History::unknown(), was_alone.into()),
         };
-        let mut replica = Self::new(cx, shared, history, offset);
+        let mut replica = Self::new(cx, shared, history, offset, provenance);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
         // A node that needs a resync, for example after a repair, offers the primary no position. That forces a full sync.

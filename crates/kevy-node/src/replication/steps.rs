@@ -75,6 +75,7 @@ impl Replication {
             .is_some_and(|change| change.role_request != RoleRequest::Decided)
         {
             self.restart_discovery(cx.env, Some(&upstream));
+            self.provenance.forget();
         }
         self.become_replica_of(cx.env, upstream, anew, upstream_filter);
         if anew {
@@ -185,6 +186,9 @@ impl Replication {
 
     /// Becomes a primary, with the new replication id `branch` from the current offset on.
     pub(super) fn begin_to_lead(&mut self, cx: &mut Context<'_>, branch: HistoryId, epoch: Epoch) {
+        if !cx.env.elects() {
+            self.note_promotion();
+        }
         self.leave_redis(cx.env);
         self.drop_upstream_links(cx.env);
         self.restart_discovery(cx.env, None);

@@ -131,11 +131,10 @@ impl Replication {
         let serves_reads = self.node.visibility == Visibility::Shown;
         if let Some(epoch) = self.node.leads_when_readable.take_if(|_| serves_reads) {
             let (high, low) = (cx.env.rng().next_u64(), cx.env.rng().next_u64());
-            let usual = match cx.env.membership().filter(|_| cx.env.elects()) {
+            let branch = match cx.env.membership().filter(|_| cx.env.elects()) {
                 Some(members) => super::signature::signed_branch(members.own().id, epoch, low),
                 None => HistoryId(u128::from(high) << 64 | u128::from(low)),
             };
-            let branch = self.cut_over_branch(cx.env, low).unwrap_or(usual);
             self.take_next(ShardMessage::Lead { branch, epoch });
         }
     }

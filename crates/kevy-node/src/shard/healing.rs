@@ -3,13 +3,14 @@
 
 use super::switching::read_state;
 use crate::election::{BallotError, read_ballot};
+use crate::replication::is_promoted;
 use crate::scopes::{ScopesError, read_scopes};
 use kevy_config::ReplicationRole;
 use kevy_config::Settings;
 use kevy_elect::Memory;
 use kevy_log::{
-    ASIDE_PREFIX, AsideReason, DirectoryFault, Disk, DiskAction, MOST_COPIES_ASIDE, is_aside_full,
-    is_damaged, is_partly_aside, set_aside,
+    ASIDE_PREFIX, AsideReason, DirectoryFault, Disk, DiskAction, MOST_COPIES_ASIDE,
+    inspect_directory, is_aside_full, is_damaged, is_partly_aside, set_aside,
 };
 use kevy_proto::domain::CHANGES_FILE;
 use kevy_proto::election::{BALLOT_FILE, Ballot};
@@ -87,7 +88,7 @@ impl From<ScopesError> for HealingError {
 /// returns its name. The host then starts the node again.
 ///
 /// # Errors
-/// If the disk fails, or too many directories of damaged files already exist.
+/// If the disk fails, too many directories of damaged files already exist, or the node is a replica that was promoted.
 pub async fn set_damaged_files_aside(
     disk: &mut impl Disk,
     source: DataSource,
@@ -96,6 +97,11 @@ pub async fn set_damaged_files_aside(
 ) -> Result<Option<String>, HealingError> {
     if !is_damaged(disk).await {
         return Ok(None);
+    }
+    if source == DataSource::Upstream && was_promoted(disk, settings).await {
+        return Err(HealingError(
+            "this server was promoted, so the primary in its configuration lacks its writes. Remove that primary from the configuration, and see `kevy check`".into(),
+        ));
     }
     let reason = AsideReason::Damaged;
     if is_aside_full(disk, reason).await? {
@@ -124,6 +130,17 @@ pub async fn set_damaged_files_aside(
         .map(String::as_str)
         .collect();
     Ok(set_aside(disk, reason, &imported, unix_ms).await?)
+}
+
+async fn was_promoted(disk: &mut impl Disk, settings: &Settings) -> bool {
+    let shards = inspect_directory(disk, &mut |_| {})
+        .await
+        .map(|found| found.shards);
+    let mut positions = shards
+        .into_iter()
+        .flatten()
+        .filter_map(|shard| shard.last_position);
+    positions.any(|position| is_promoted(position, settings))
 }
 
 /// Resets the node by moving its data and its group state to a subdirectory. Returns the name of that directory.

@@ -389,7 +389,7 @@ impl Shard {
             RoleRequest::Abort => {
                 self.ask_scopes(caller, |scoping, env| scoping.abort_failover(env, caller));
             }
-            RoleRequest::Follow { .. } | RoleRequest::Lead | RoleRequest::Decided => self
+            RoleRequest::Follow { .. } | RoleRequest::Lead { .. } | RoleRequest::Decided => self
                 .refuse_caller(
                     caller,
                     "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",

@@ -75,8 +75,11 @@ impl Shard {
         if !stores.any(|id| self.stores.get(id).keyspace.stagings_delay_snapshot())
             && let Some(Some(kind)) = self.with_own_log(|log, _, _| log.take_due_snapshot())
         {
-            let position = (self.replication.as_deref())
-                .map(|replication| replication.position().unwrap_or_else(Position::doubtful));
+            let position = (self.replication.as_deref()).map(|replication| {
+                replication
+                    .stored_position()
+                    .unwrap_or_else(Position::doubtful)
+            });
             self.begin_saving(kind, position.as_ref());
         } else {
             self.lifecycle.snapshot_at = Some(self.env.now().monotonic + LATCH_AGAIN_AFTER);

@@ -201,6 +201,26 @@ impl Stores {
         })
     }
 
+    /// The opposite of [`Self::are_empty`] that does not wait: a store that another shard has latched may hold data.
+    pub(crate) fn may_hold_data(&self) -> bool {
+        let is_empty = |store: &Store| store.keyspace.is_empty() && !store.keyspace.has_indexes();
+        (0..self.latches.len() as u16)
+            .any(|id| self.try_inspect(ShardId(id), is_empty) != Some(true))
+    }
+
+    /// How many keys have not expired. `None` while another shard has latched a store.
+    pub(crate) fn try_count_live_keys(&self, now: kevy_proto::time::Now) -> Option<u64> {
+        let count = |id| self.try_inspect(ShardId(id), |store| store.keyspace.live_len(now) as u64);
+        (0..self.latches.len() as u16).map(count).sum()
+    }
+
+    fn try_inspect<R>(&self, id: ShardId, look: impl FnOnce(&Store) -> R) -> Option<R> {
+        match &self.latches.get(id.index())?.guard {
+            Some(store) => Some(look(store)),
+            None => self.try_with(id, |store| look(store)),
+        }
+    }
+
     /// Gives every store an empty replacement keyspace. The caller must hold the latches of all stores.
     pub(crate) fn create_replacements(&mut self, env: &mut Env, why: Replacement) {
         for id in env.all_shards() {

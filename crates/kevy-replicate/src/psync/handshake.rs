@@ -4,8 +4,10 @@ use super::{Offset, request};
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// The longest reply, and the longest line before a snapshot.
+/// The longest line of a reply, or before a snapshot.
 const REPLY_BYTES: usize = 64 * 1024;
+/// The longest reply to `INFO`, which has a line for each database.
+const INFO_BYTES: usize = 512 * 1024;
 /// How much of an unexpected reply is quoted.
 const QUOTED_BYTES: usize = 200;
 /// The length of a replication ID.
@@ -79,6 +81,7 @@ enum Step {
     Auth,
     /// An optional `REPLCONF`, whose error reply is ignored.
     Offer,
+    Info,
     Psync,
 }
 
@@ -87,6 +90,8 @@ enum Step {
 pub(super) enum Outcome {
     IsRedis,
     IsKevy(u16),
+    /// The reply to the `INFO` before `PSYNC`, which may be an error.
+    Info(BytesMut),
     Full(Offset),
     /// The primary accepts a partial resync, with its replication ID if it names one.
     Continue(Option<String>),
@@ -96,7 +101,12 @@ pub(super) enum Outcome {
 pub(super) struct Handshaking(VecDeque<(Step, Bytes)>);
 
 impl Handshaking {
-    pub(super) fn new(login: &Login<'_>, is_identified: bool, from: Option<&Offset>) -> Self {
+    pub(super) fn new(
+        login: &Login<'_>,
+        is_identified: bool,
+        asks_info: bool,
+        from: Option<&Offset>,
+    ) -> Self {
         let mut steps = VecDeque::new();
         if !is_identified {
             steps.push_back((Step::Identify, request(&IDENTIFY.map(str::as_bytes))));
@@ -109,6 +119,7 @@ impl Handshaking {
             &[b"REPLCONF", b"version", VALKEY_VERSION],
         ];
         steps.extend(offers.map(|words| (Step::Offer, request(words))));
+        steps.extend(asks_info.then(|| (Step::Info, request(&[b"INFO"]))));
         let next = from.map_or("-1".into(), |from| (from.bytes + 1).to_string());
         let id = from.map_or("?", |from| &from.id);
         let psync = request(&[b"PSYNC", id.as_bytes(), next.as_bytes()]);
@@ -130,6 +141,7 @@ impl Handshaking {
                 Step::Identify => return identified(&reply).map(Some),
                 Step::Auth if !reply.starts_with(b"+") => return Err(refused_password(&reply)),
                 Step::Auth | Step::Offer => {}
+                Step::Info => return Ok(Some(Outcome::Info(reply))),
                 Step::Psync => return synchronized(&reply).map(Some),
             }
         }
@@ -205,7 +217,7 @@ fn take_reply(input: &mut BytesMut) -> Result<Option<BytesMut>, String> {
     };
     if let Some(digits) = input[..length].strip_prefix(b"$") {
         let body = String::from_utf8_lossy(digits).trim_end().parse::<usize>();
-        let body = body.ok().filter(|body| *body <= REPLY_BYTES);
+        let body = body.ok().filter(|body| *body <= INFO_BYTES);
         length += body.ok_or("its reply is too long")? + 2;
     }
     Ok((input.len() >= length).then(|| input.split_to(length)))

@@ -12,6 +12,7 @@
 mod feed;
 mod handshake;
 mod output;
+mod protection;
 mod segment;
 mod status;
 mod stream;
@@ -35,6 +36,7 @@ use kevy_proto::group::Addressee;
 use kevy_proto::resp::encode_request;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
+use protection::Protection;
 use std::collections::VecDeque;
 use std::time::Duration;
 use stream::{Parsed, Stream};
@@ -98,6 +100,7 @@ pub struct Psync {
     fresh_at: Option<Instant>,
     down_since: Option<Instant>,
     error: Option<String>,
+    protection: Protection,
 }
 
 impl Psync {
@@ -125,6 +128,7 @@ impl Psync {
             fresh_at: None,
             down_since: None,
             error: None,
+            protection: Protection::default(),
         }
     }
 
@@ -140,7 +144,9 @@ impl Psync {
 
     /// Starts the handshake on the [awaited](Self::awaits) connection.
     pub fn handle_connected(&mut self, login: &Login<'_>, now: Instant) {
-        let handshaking = Handshaking::new(login, self.is_identified, self.position.as_ref());
+        let (asks_info, from) = (self.protection.is_on, self.position.as_ref());
+        let handshaking = Handshaking::new(login, self.is_identified, asks_info, from);
+        self.protection.begin_link();
         (self.state, self.is_open, self.heard_at) = (State::Handshaking(handshaking), true, now);
     }
 
@@ -171,7 +177,12 @@ impl Psync {
                     self.leave(State::Stopped, now);
                     self.effects.push_back(Effect::IsKevy(port_base));
                 }
+                Some(Outcome::Info(reply)) => {
+                    self.protection.take_info(&reply, self.position.as_ref())?;
+                }
+                Some(Outcome::Full(offset)) if self.refuse_unknown_process(&offset.id, now) => {}
                 Some(Outcome::Full(offset)) => {
+                    self.protection.accept(&offset.id);
                     self.state = State::Awaiting(offset);
                     self.effects.push_back(Effect::FullSync);
                 }
@@ -182,6 +193,7 @@ impl Psync {
                         self.former = Some(position.clone());
                         position.id = id;
                     }
+                    self.protection.accept(&position.id);
                     self.effects.push_back(Effect::PartialSync);
                     self.begin_streaming(now);
                 }
@@ -270,6 +282,7 @@ impl Psync {
                 (self.position, self.former) = (None, None);
                 if matches!(work, Some(Work::SnapshotEnd)) {
                     (self.position, self.logged_bytes) = (Some(offset.clone()), offset.bytes);
+                    self.protection.written_bytes = offset.bytes;
                     self.state = State::Installing(transfer.progress());
                 }
                 work
@@ -331,7 +344,7 @@ impl Psync {
     /// Confirms that the caller has applied what [`Self::poll_work`] last returned, and advances the replication offset.
     pub fn applied(&mut self) {
         if let (Some(bytes), Some(position)) = (self.handed.take(), &mut self.position) {
-            position.bytes = bytes;
+            (position.bytes, self.protection.written_bytes) = (bytes, bytes);
         }
     }
 
@@ -455,6 +468,7 @@ impl Psync {
     pub fn poll_transmit(&mut self) -> Option<Bytes> {
         let is_due = self.is_open && std::mem::take(&mut self.is_heartbeat_due);
         match (&mut self.state, &self.position) {
+            (State::Handshaking(_), _) if self.protection.is_judging() => None,
             (State::Handshaking(handshaking), _) => handshaking.poll_transmit(),
             // Send a newline while loading, or a primary that has finished sending would time this replica out.
             (State::Loading(..) | State::Installing(_), _) if is_due => {

@@ -83,6 +83,11 @@ impl Psync {
         matches!(self.state, State::Streaming(_))
     }
 
+    /// Whether the link has failed or halted, and has not recovered.
+    pub fn has_failed(&self) -> bool {
+        self.error.is_some()
+    }
+
     /// The time since this replica last had applied all that it had received; `None` if it never
     /// had.
     pub fn staleness(&self, now: Instant) -> Option<Duration> {

@@ -82,6 +82,8 @@ pub enum SinkReport {
         /// The number of discarded entries.
         entries: u64,
     },
+    /// The primary lacks writes of the [protected](super::Sink::protect) copy, in this way, so its full sync is refused.
+    LostData(&'static str),
     /// The snapshot's bytes are not those that were sent.
     SnapshotDamaged,
     /// An entry is malformed or of a newer version.
@@ -99,6 +101,7 @@ impl fmt::Display for SinkReport {
             Self::Refused(why) if why.starts_with(crate::refusals::STRANGER) => {
                 return f.write_str(why);
             }
+            Self::LostData(how) => return f.write_str(&crate::refusals::lost_data(how)),
             Self::UnknownPeer => return write!(f, "Refusing the primary: it {UNKNOWN_PEER}"),
             Self::Refused(why) => return write!(f, "The primary refuses this replica: {why}"),
             Self::Discarded { common, entries } => {

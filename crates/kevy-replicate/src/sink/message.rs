@@ -1,6 +1,7 @@
 //! Handles the messages that a replica receives from its primary.
 
 use super::held::Class;
+use super::protection::loss;
 use super::{ACK_INTERVAL, Incoming, Position, Sink, SinkEffect, SinkReport, State};
 use crate::LinkId;
 use bytes::{Buf, Bytes};
@@ -172,6 +173,12 @@ impl Sink {
     fn handle_full(&mut self, terms: Terms, now: Instant) {
         if !self.fits(&terms, now) {
             return;
+        }
+        // A later full sync on the same connection comes from the same history.
+        if matches!(self.state, State::Handshaking { .. })
+            && let Some(how) = self.protected.as_ref().and_then(|copy| loss(copy, &terms))
+        {
+            return self.lose(SinkReport::LostData(how), now);
         }
         if self.installing.is_some() {
             // A new full sync cannot start while the previous one's snapshot is being installed, so drop the link and reconnect

@@ -15,6 +15,7 @@ mod config;
 mod effect;
 mod held;
 mod message;
+mod protection;
 mod pushes;
 mod staleness;
 mod status;
@@ -72,6 +73,8 @@ pub struct Sink {
     state: State,
     /// The applied position; `None` if the state needs a full sync.
     position: Option<Position>,
+    /// The position of a copy that must not give way to a primary that lacks its writes.
+    protected: Option<Position>,
     /// The position of the snapshot that the caller is installing.
     installing: Option<Position>,
     /// The caller has been told to install that snapshot.
@@ -114,6 +117,7 @@ impl Sink {
             upstream_filter: UpstreamFilter::default(),
             state: State::Resting { until: now },
             position,
+            protected: None,
             installing: None,
             end_handed: false,
             handed: offset,

@@ -77,7 +77,7 @@ impl Sink {
     }
 
     /// The identity that the upstream announced.
-    pub(crate) fn upstream_group(&self) -> Option<Addressee> {
+    pub fn upstream_group(&self) -> Option<Addressee> {
         self.pushes.group
     }
 

@@ -117,33 +117,24 @@ fn a_cut_over_from_a_silent_primary_names_the_document_that_may_differ() {
     );
 }
 
-/// Sends `REPLICAOF NO ONE`, and gives `answer` to the fetch that it starts.
-fn cut_over(kevy: &Node, primary: &Scripted, answer: &[u8]) -> Reply {
-    let mut client = kevy.connect();
-    client
-        .send(&request(&["REPLICAOF", "NO", "ONE"]))
-        .expect("kevy is up");
-    let _fetch = primary.answer("EXEC", answer);
-    client.read().expect("kevy replies")
-}
-
 #[test]
 fn the_link_stops_and_a_cut_over_fails_while_the_primary_refuses_to_dump_a_document() {
-    let (kevy, primary, dump) = followed();
+    let (mut kevy, primary, dump) = followed();
     let _fetches = [(); 5].map(|()| primary.answer("EXEC", REFUSAL));
     kevy.await_info("master_link_stopped", "1");
     assert!(kevy.info("master_link_error").contains(REASON));
     assert_eq!(kevy.info("master_link_pending_documents"), "1");
+    let mut client = kevy.connect();
+    client.send(&request(&["REPLICAOF", "NO", "ONE"])).unwrap();
+    let _ping = primary.answer("PING", b"+PONG\r\n");
+    assert!(client.read().unwrap().error().contains("repeat REPLICAOF"));
+    assert_eq!(kevy.info("role"), "slave");
     // The document of a later offset would not fit the other keys.
-    for answer in [REFUSAL, &fetched(offset_after("SET later v"), &[&dump])] {
-        assert!(
-            cut_over(&kevy, &primary, answer)
-                .error()
-                .contains("repeat REPLICAOF")
-        );
-        assert_eq!(kevy.info("role"), "slave");
-    }
-    assert_eq!(cut_over(&kevy, &primary, b"-BUSY\r\n"), Reply::ok());
+    let forced = request(&["REPLICAOF", "NO", "ONE", "FORCE"]);
+    client.send(&forced).unwrap();
+    let _fetch = primary.answer("EXEC", &fetched(offset_after("SET later v"), &[&dump]));
+    assert_eq!(client.read().unwrap(), Reply::ok());
+    kevy.await_log("Check with kevy compare", 1);
 }
 
 #[test]

@@ -42,11 +42,11 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     }.of(Kind::Status).with(Flags::SENTINEL),
     NodeCommand {
         name: "replicaof",
-        arity: 3,
+        arity: -3,
         flags: CHANGES,
         since: "5.0.0",
         summary: "Makes this node a replica of another, or a primary.",
-        syntax: "(host #port | NO ONE)",
+        syntax: "(host #port | NO ONE [FORCE])",
         run: replica_of,
         ..REPLICATION
     }.of(Kind::ReplicaOf),

@@ -22,7 +22,7 @@ impl Replication {
             return;
         };
         match (change.step.clone(), change.role_request.clone(), answer) {
-            (Step::Asking, RoleRequest::Lead, _) => {
+            (Step::Asking, RoleRequest::Lead { .. }, _) => {
                 self.cut_over_unless_reachable(env, answer.is_ok());
             }
             (Step::Asking, RoleRequest::Follow { .. }, Err(why)) if elects => {

@@ -13,17 +13,15 @@ const PERMISSIONS: &str = "Its user needs +multi +exec +info +select +dump ~*";
 impl Replication {
     /// Checks, once the link has stopped for a promotion, that no document is left to fetch. A Redis that has failed causes only a
     /// warning, since its replica must be able to replace it. So does a link that was down: resuming it could load an empty Redis.
-    pub(in crate::replication) fn check_documents(&self) -> Result<(), String> {
-        const OVERRIDE: &str = "To cut over without them, stop the primary first";
+    pub(super) fn check_documents(&self, is_forced: bool) -> Result<(), String> {
+        const OVERRIDE: &str =
+            "To cut over without them, stop the primary first, or send REPLICAOF NO ONE FORCE";
         let Some(redis) = &self.redis else {
             return Ok(());
         };
         match (redis.refetch.failure(true), redis.refetch.is_refused()) {
             (None, _) => Ok(()),
-            (Some(_), true) if self.has_halted_link() => Err(format!(
-                "the link has stopped with JSON documents still to fetch. Remove the cause in master_link_error, and repeat REPLICAOF host port. {OVERRIDE}"
-            )),
-            (Some(reason), true) if redis.was_streaming => {
+            (Some(reason), true) if redis.was_streaming && !is_forced => {
                 Err(format!("kevy {reason}. {PERMISSIONS}. {OVERRIDE}"))
             }
             (Some(reason), _) => {

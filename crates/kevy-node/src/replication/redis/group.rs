@@ -159,30 +159,6 @@ impl Replication {
         self.events.push(Event::Redis(RedisStep::RecordLink));
     }
 
-    /// The address of the Redis, if this primary has taken over the link to it and has not begun to load its snapshot.
-    pub(in crate::replication) fn unsynced_redis(&self) -> Option<String> {
-        let redis = self.redis.as_ref()?;
-        (redis.load == Load::Inherited).then(|| redis.upstream.to_string())
-    }
-
-    /// Continues a cut-over that came before this primary's full sync. The keys may be out of date, so only a Redis that has failed may
-    /// be replaced.
-    pub(in crate::replication) fn cut_over_unless_reachable(
-        &mut self,
-        env: &Env,
-        is_reachable: bool,
-    ) {
-        if is_reachable || self.lacks_redis_snapshot() {
-            return self.fail_change(
-                "this member has not synced with the Redis since it became primary. Wait until master_link_status is up. To cut over without its latest writes, stop the Redis first",
-            );
-        }
-        tracing::warn!(
-            "The Redis does not answer, and this primary has not synced with it: keys may be missing or differ"
-        );
-        self.stop_to_lead(env);
-    }
-
     /// Records in the replication history that the group has started or stopped following a Redis, or loading its snapshot.
     /// The members then reconnect and resume.
     pub(super) fn log_link(&mut self, cx: &mut Context<'_>) {

@@ -35,6 +35,11 @@ impl Replication {
             return;
         };
         psync.handle_time(now);
+        if psync.awaits_key_count()
+            && let Some(keys) = cx.stores.try_count_live_keys(cx.env.now())
+        {
+            psync.judge(keys, now);
+        }
         self.spool_snapshot(cx.env);
         if self.spool.is_whole() && self.is_replica() && !self.integrity.is_partially_synced() {
             self.hide_partial_sync();
@@ -102,7 +107,10 @@ impl Replication {
                 self.begin_decided_change(Next::Follow(upstream, Epoch(0)));
             }
             Effect::FullSync => tracing::info!("Full sync: {upstream} sends a snapshot"),
-            Effect::PartialSync => tracing::info!("Partial resync: {upstream} continues"),
+            Effect::PartialSync => {
+                tracing::info!("Partial resync: {upstream} continues");
+                self.events.push(Event::Redis(RedisStep::Continued));
+            }
             Effect::Failed(reason)
                 if env.followed().group.is_some() && !env.logs_refusal(&reason) => {}
             Effect::Failed(reason) => {

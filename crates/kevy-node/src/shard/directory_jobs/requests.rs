@@ -58,11 +58,11 @@ impl Shard {
     ) {
         let followers = &mut self.lifecycle.directory_jobs.followers;
         match role_request {
-            RoleRequest::Lead if followers.is_empty() => self.reply(caller, Answer::Done),
+            RoleRequest::Lead { .. } if followers.is_empty() => self.reply(caller, Answer::Done),
             _ if followers.len() >= WAITING_JOBS => {
                 self.refuse_caller(caller, "ERR too many clients wait for the log");
             }
-            RoleRequest::Lead | RoleRequest::Follow { .. } => {
+            RoleRequest::Lead { .. } | RoleRequest::Follow { .. } => {
                 followers.push((caller, role_request.clone()));
                 self.request_job(DirectoryRequest::Log(true), None);
             }

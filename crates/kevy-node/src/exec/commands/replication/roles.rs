@@ -12,20 +12,25 @@ use kevy_engine::number::integer;
 use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
 
-/// `REPLICAOF host port`, `REPLICAOF NO ONE`. In a transaction, as Redis Sentinel sends it, the role changes after the commands on keys.
+/// `REPLICAOF host port`, `REPLICAOF NO ONE [FORCE]`. In a transaction, as Redis Sentinel sends it, the role changes after the commands on keys.
 pub(super) fn replica_of(
     shard: &mut Shard,
     _: &mut Session,
     args: Args<'_>,
     _: &mut BytesMut,
 ) -> Answered {
+    let is_promotion = is(args.at(1), "no") && is(args.at(2), "one");
+    let is_forced = is_promotion && args.len() == 4 && is(args.at(3), "force");
+    if args.len() > 3 && !is_forced {
+        return Err(ErrorReply::Syntax);
+    }
     if shard.env.settings().cluster.enabled && !shard.role().streams() {
         return Err(ErrorReply::text(
             "ERR REPLICAOF not allowed in cluster mode.",
         ));
     }
-    if is(args.at(1), "no") && is(args.at(2), "one") {
-        return Ok(change_role(RoleRequest::Lead));
+    if is_promotion {
+        return Ok(change_role(RoleRequest::Lead { is_forced }));
     }
     let (host, port) = host_and_port(args.at(1), args.at(2))?;
     Ok(change_role(RoleRequest::Follow { host, port }))

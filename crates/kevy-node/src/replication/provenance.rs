@@ -1,0 +1,202 @@
+//! Remembers across restarts how the data of a server outside a group relates to the primary that its configuration names: it is a copy
+//! of that primary, or the server was promoted since.
+//!
+//! The record is the id of a branch without entries at the start of each logged history. So it is durable before the writes that it
+//! protects, and no replica inherits it, because it is not in the history that they are sent.
+
+use super::redis::by_client_port;
+use super::upstream::Upstream;
+use super::{Context, Replication};
+use kevy_config::Settings;
+use kevy_proto::mutant;
+use kevy_proto::replication::{HistoryId, Position};
+use kevy_replicate::fingerprint;
+use kevy_replicate::psync::Psync;
+
+/// Tags in the low 32 bits of the record. Above them are three fingerprints: of a Redis process, and of two addresses.
+const COPY: u32 = 0x434f_5059;
+const PROMOTED: u32 = 0x5052_4f4d;
+
+/// The relation of the data to a primary, and the address of the configured one.
+#[derive(Debug, Default)]
+pub(super) struct Provenance {
+    configured: Option<u32>,
+    record: Option<Record>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Record {
+    tag: u32,
+    /// The Redis process that a copy came from, or 0.
+    process: u32,
+    /// The followed and the configured primary. The configuration of the next start may name either.
+    servers: [u32; 2],
+}
+
+impl Record {
+    fn of(id: HistoryId) -> Self {
+        let word = |shift: u32| (id.0 >> shift) as u32;
+        Self {
+            tag: word(0),
+            process: word(32),
+            servers: [word(96), word(64)],
+        }
+    }
+
+    fn id(self) -> HistoryId {
+        let words = [self.servers[0], self.servers[1], self.process, self.tag];
+        HistoryId(
+            words
+                .into_iter()
+                .fold(0, |id, word| id << 32 | u128::from(word)),
+        )
+    }
+}
+
+fn address_fingerprint(upstream: &Upstream) -> u32 {
+    fingerprint(&upstream.to_string())
+}
+
+impl Provenance {
+    /// Takes the record out of a position from the log. It is void if `settings` name another primary, or none, which is as deliberate
+    /// as a `REPLICAOF`.
+    pub(super) fn recover(position: Option<&mut Position>, settings: &Settings) -> Self {
+        let upstream = settings.replication.upstream.as_deref();
+        let configured = upstream
+            .and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text)))
+            .map(|upstream| address_fingerprint(&upstream));
+        let record = position.and_then(|Position { history, .. }| {
+            let read = |id| Some(Record::of(id)).filter(|it| matches!(it.tag, COPY | PROMOTED));
+            // Release 0.2.1 recorded only a cut-over from a Redis, with the same addresses in the id of the newest branch.
+            history.take_prepended(read).or_else(|| {
+                let (tag, tip) = (PROMOTED, Record::of(history.tip()?.id));
+                Some(Record { tag, ..tip })
+            })
+        });
+        let is_valid = |record: &Record| configured.is_some_and(|it| record.servers.contains(&it));
+        Self {
+            configured,
+            record: record.filter(is_valid),
+        }
+    }
+
+    pub(super) fn is_promoted(&self) -> bool {
+        self.record.is_some_and(|record| record.tag == PROMOTED)
+    }
+
+    /// The Redis process, or 0, if the data is the copy of a primary.
+    pub(super) fn origin(&self) -> Option<u32> {
+        let copy = self.record.filter(|record| record.tag == COPY)?;
+        Some(copy.process)
+    }
+
+    /// Lets the next sync replace the data, as the operator has asked.
+    pub(super) fn forget(&mut self) {
+        self.record = None;
+    }
+}
+
+/// Whether a server with these settings, whose log has `position`, starts as a primary although it is configured as a replica.
+pub(crate) fn is_promoted(mut position: Position, settings: &Settings) -> bool {
+    Provenance::recover(Some(&mut position), settings).is_promoted()
+}
+
+impl Replication {
+    /// The position as the log and its snapshots store it. `None` while it is unknown.
+    pub(crate) fn stored_position(&self) -> Option<Position> {
+        let mut position = self.position()?;
+        if let Some(record) = self.provenance.record {
+            position.history.prepend(record.id());
+        }
+        Some(position)
+    }
+
+    /// Notes that the data is now a copy of the upstream. A group may drop unacknowledged writes in any failover, and its id protects
+    /// its replicas from other servers, so its copies get no record.
+    pub(super) fn note_copy(&mut self, is_member: bool) {
+        let of_group = self.sink().and_then(kevy_replicate::Sink::upstream_group);
+        if is_member || of_group.is_some() {
+            self.provenance.forget();
+        } else {
+            self.record(COPY, self.psync().and_then(Psync::process).unwrap_or(0));
+        }
+    }
+
+    /// Notes that this replica is being promoted.
+    pub(super) fn note_promotion(&mut self) {
+        self.record(PROMOTED, 0);
+    }
+
+    fn record(&mut self, tag: u32, process: u32) {
+        let followed = self.upstream().map(address_fingerprint);
+        self.provenance.record = followed.map(|followed| Record {
+            tag,
+            process,
+            servers: [followed, self.provenance.configured.unwrap_or(followed)],
+        });
+    }
+
+    /// Before a connection to a kevy: has the sink refuse a primary that lacks writes of the copy, unless there is nothing to lose.
+    pub(super) fn protect_copy(&mut self, cx: &mut Context<'_>) {
+        let is_kept = self.provenance.origin().is_some()
+            && (cx.stores.may_hold_data()
+                || !cx.scripts.library_effects().is_empty()
+                || self.integrity.is_unloaded());
+        mutant!(cx.env, AbandonedCopy, is_kept = false);
+        let copy = is_kept.then(|| Position {
+            history: self.history().clone(),
+            offset: self.last_offset(),
+        });
+        if let Some(sink) = self.sink_mut() {
+            sink.protect(copy);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::replication::{Epoch, History};
+
+    fn position(tip: u128) -> Position {
+        Position {
+            history: History::begin(HistoryId(tip), Epoch(0), 3),
+            offset: 9,
+        }
+    }
+
+    fn following(upstream: &str) -> Settings {
+        let mut settings = Settings::default();
+        settings.replication.upstream = Some(upstream.into());
+        settings
+    }
+
+    #[test]
+    fn a_record_holds_for_the_followed_and_the_configured_primary_and_leaves_the_history() {
+        let record = Record {
+            tag: COPY,
+            process: 7,
+            servers: ["old:6379", "old:16004"].map(fingerprint),
+        };
+        for (upstream, origin) in [
+            ("redis://old:6379", Some(7)),
+            ("old:16004", Some(7)),
+            ("redis://new:6379", None),
+        ] {
+            let mut stored = position(1);
+            stored.history.prepend(record.id());
+            let found = Provenance::recover(Some(&mut stored), &following(upstream));
+            assert_eq!((found.origin(), stored), (origin, position(1)));
+        }
+    }
+
+    #[test]
+    fn a_cut_over_that_release_0_2_1_has_logged_still_holds() {
+        let cut_over = position(0xec4b_3393 << 96 | 7);
+        assert!(is_promoted(
+            cut_over.clone(),
+            &following("redis://old:6379")
+        ));
+        assert!(!is_promoted(cut_over, &following("redis://new:6379")));
+    }
+}
