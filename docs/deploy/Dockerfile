@@ -1,8 +1,9 @@
 # Build from the root of the repository: docker build -f docs/deploy/Dockerfile -t kevy .
 #
-# Run:  docker run -p 127.0.0.1:6004:6004 -v kevy-data:/data kevy
+# Run:  docker run --stop-timeout 120 -p 127.0.0.1:6004:6004 -v kevy-data:/data kevy
 #
 # * Docker's default seccomp profile forbids io_uring. kevy then runs on plain threads, and logs that.
+# * --stop-timeout: a stop may have to save the data or to wait for replicas, and Docker kills it after 10 s by default.
 # * -p 127.0.0.1:...: kevy has no AUTH and no TLS by design. Publish the port only to where everyone may read and write.
 
 FROM rust:1.95-slim-bookworm AS build

@@ -11,8 +11,8 @@ x-member: &member
     context: ../..
     dockerfile: docs/deploy/Dockerfile
   restart: unless-stopped
-  # A primary hands over before it exits.
-  stop_grace_period: 60s
+  # A stop can take 60 s to hand over the only whole copy, and about 40 s more to write the log to a slow disk.
+  stop_grace_period: 120s
 
 x-settings: &settings
   KEVY_BIND: 0.0.0.0

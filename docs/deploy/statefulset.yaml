@@ -2,8 +2,8 @@
 #
 #   kubectl apply -f docs/deploy/statefulset.yaml
 #
-# Applications in the same namespace use kevy-0.kevy:6004, kevy-1.kevy:6004 and kevy-2.kevy:6004 as Sentinels of the service
-# "mymaster". For other namespaces, write the full names into KEVY_CLUSTER_PEERS. kevy has no authentication: add a NetworkPolicy.
+# Pods of the same namespace with the label kevy-client: "true" use kevy-0.kevy:6004, kevy-1.kevy:6004 and kevy-2.kevy:6004 as Sentinels
+# of the service "mymaster". docs/guides/kubernetes.md says how to admit others, and how to roll out a change.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,6 +16,31 @@ spec:
   ports:
     - {name: clients, port: 6004}
     - {name: metrics, port: 9121}
+---
+# kevy has no authentication, so whoever reaches a port can use it. The cluster's network plugin must enforce policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kevy
+spec:
+  podSelector:
+    matchLabels: {app: kevy}
+  policyTypes: [Ingress]
+  ingress:
+    # The members reach all ports of each other.
+    - from:
+        - podSelector:
+            matchLabels: {app: kevy}
+    - from:
+        - podSelector:
+            matchLabels: {kevy-client: "true"}
+      ports:
+        - {port: 6004}
+    - from:
+        - namespaceSelector:
+            matchLabels: {kevy-metrics: "true"}
+      ports:
+        - {port: 9121}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -36,6 +61,8 @@ spec:
   replicas: 3
   # No member is ready before a primary is elected.
   podManagementPolicy: Parallel
+  # A rolling update of parallel pods can stop one while another is away, and so leave no majority. A pod gets a change when it is deleted.
+  updateStrategy: {type: OnDelete}
   # A restarted member votes again after 5 s.
   minReadySeconds: 10
   selector:
@@ -47,8 +74,8 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9121"}
     spec:
       enableServiceLinks: false
-      # A primary hands over before it exits. It waits for up to 60 s if it has the only whole copy.
-      terminationGracePeriodSeconds: 90
+      # A stop can take 60 s to hand over the only whole copy, and about 40 s more to write the log to a slow disk.
+      terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
         runAsUser: 999

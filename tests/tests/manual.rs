@@ -182,13 +182,14 @@ const REFERENCE: [Walkthrough; 13] = [
 
 /// The blocks that are not run, each with its reason.
 #[rustfmt::skip]
-const NOT_RUN: [(&str, &str, usize, &str); 6] = [
+const NOT_RUN: [(&str, &str, usize, &str); 7] = [
     ("MIGRATING", "Start on a dump", 1, "it needs Valkey"),
     ("guides/first-run", "Install", 0, "it makes a release build, as `packaging/check` does"),
     ("guides/kubernetes", "Build the image", 0, "it needs Docker and a registry"),
     ("guides/kubernetes", "Deploy the group", 0, "it needs the image"),
     ("guides/kubernetes", "Deploy the group", 1, "it needs Kubernetes"),
     ("guides/kubernetes", "Check a failover", 0, "it needs Kubernetes"),
+    ("guides/kubernetes", "Roll out a change", 0, "it needs Kubernetes"),
 ];
 
 /// A block of code in the manual.

@@ -138,3 +138,35 @@ fn the_members_of_the_stateful_set_fail_over() {
     });
     fail_over(&containers.collect::<Vec<_>>());
 }
+
+#[test]
+fn the_stateful_set_is_reached_only_by_chosen_pods_and_restarts_none_by_itself() {
+    let all = documents("statefulset.yaml");
+    let spec = |kind| &all.iter().find(|it| text(&it["kind"]) == kind).unwrap()["spec"];
+    let (policy, set) = (spec("NetworkPolicy"), spec("StatefulSet"));
+    assert_eq!(policy["podSelector"], set["selector"]);
+    for rule in policy["ingress"].as_vec().unwrap() {
+        // A rule without sources, or a selector without labels, would admit everyone.
+        let [source] = &rule["from"].as_vec().unwrap()[..] else {
+            panic!("{rule:?} has not one source");
+        };
+        for selector in source.as_hash().unwrap().values() {
+            assert!(!selector["matchLabels"].as_hash().unwrap().is_empty());
+        }
+        assert_eq!(
+            rule["ports"].is_badvalue(),
+            source["podSelector"] == set["selector"]
+        );
+    }
+    assert_eq!(text(&set["podManagementPolicy"]), "Parallel");
+    assert_eq!(text(&set["updateStrategy"]["type"]), "OnDelete");
+}
+
+#[test]
+fn a_stop_gets_the_time_for_a_hand_over_and_a_slow_disk() {
+    let set = documents("statefulset.yaml").pop().unwrap();
+    let seconds = &set["spec"]["template"]["spec"]["terminationGracePeriodSeconds"];
+    assert_eq!(seconds.as_i64(), Some(120));
+    let member = &documents("compose.yaml")[0]["x-member"];
+    assert_eq!(text(&member["stop_grace_period"]), "120s");
+}
