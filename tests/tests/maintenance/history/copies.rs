@@ -4,9 +4,9 @@ use super::*;
 use kevy_proto::log::{SEGMENT_HEADER_BYTES, SegmentHeader, checksum, decode_frame};
 use std::process::Command;
 
-/// The manual's commands for carrying a backup away, without their source and target. The last is for a write-once bucket.
+/// Commands for carrying a backup away, without their source and target. The last is for a write-once bucket.
 const TOOLS: [&str; 4] = [
-    "rclone copy --exclude *.tmp --exclude kevy.progress",
+    "rclone copy --local-no-check-updated --ignore-size --exclude *.tmp --exclude kevy.progress",
     "rsync -a --exclude *.tmp --exclude kevy.progress",
     "rsync -a",
     "rclone copy --ignore-existing",
@@ -76,6 +76,50 @@ fn a_backup_is_restored_from_a_copy_that_was_updated_without_deletions() {
     carry();
     for (at, tool) in TOOLS.iter().enumerate() {
         assert_eq!(latest(&copy(at)).0, "a b c", "{tool}");
+    }
+}
+
+#[test]
+fn the_commands_of_the_manual_update_the_copy_of_a_backup_that_grows_meanwhile() {
+    let page = fs::read_to_string(kevy_tests::binary::repository().join("docs/BACKUP.md")).unwrap();
+    let blocks = page
+        .split("```")
+        .filter_map(|part| part.strip_prefix("sh\n"));
+    let scripts: Vec<_> = blocks
+        .filter(|block| block.contains("kevy.progress"))
+        .collect();
+    assert_eq!(scripts.len(), 2);
+    for script in scripts {
+        let (server, parent) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+        let backup = parent.path().join("backup");
+        let _process = follow(&backup, server.port(), &[]);
+        let carry = |limit: &str| {
+            // The slow link makes the segment grow while it is copied.
+            let script = script.replace(
+                "--exclude kevy",
+                &format!("--bwlimit {limit} --exclude kevy"),
+            );
+            let ended = Command::new("sh")
+                .args(["-c", &script])
+                // A failed attempt deletes the segment from the copy, and a retry would hide that.
+                .env("RCLONE_RETRIES", "1")
+                .current_dir(&parent)
+                .output()
+                .unwrap();
+            assert!(ended.status.success(), "{ended:?}");
+        };
+        let mut client = server.connect();
+        client.ask(&["SET", "a", &"x".repeat(3_000_000)]);
+        write(&server, &backup, "b");
+        carry("0");
+        write(&server, &backup, "c");
+        std::thread::scope(|scope| {
+            let copying = scope.spawn(|| carry("2M"));
+            while !copying.is_finished() {
+                client.run("INCR b");
+            }
+        });
+        assert_eq!(latest(&parent.path().join("copy")).0, "a b c", "{script}");
     }
 }
 
