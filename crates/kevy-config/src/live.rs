@@ -2,6 +2,8 @@
 
 use super::constants::{CONSTANTS, Constant};
 use super::directive::Live;
+use super::redis::SAVE_POINTS;
+use super::save_points::parse_save_points;
 use super::value::Invalid;
 use crate::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
@@ -40,6 +42,18 @@ impl Settings {
         let (mut changed, mut arguments) = (self.clone(), arguments.to_vec());
         changed.replication.credentials.extract(&mut arguments)?;
         let names = changed.set_of(&arguments)?;
+        let persistence = &mut changed.persistence;
+        if names.contains(&"save") {
+            changed.launch.declines_saves = persistence.save.is_empty();
+        }
+        // A Redis that is told to stop its log still has its default save points, so a clean stop keeps its data.
+        if self.persistence.aof
+            && !persistence.aof
+            && persistence.save.is_empty()
+            && !changed.launch.declines_saves
+        {
+            persistence.save = parse_save_points(SAVE_POINTS).unwrap_or_default();
+        }
         *self = changed;
         Ok(names)
     }

@@ -479,4 +479,6 @@ pub struct Launch {
     pub(crate) has_include_flag: bool,
     /// Which of the `redis_files` the first start loads.
     pub redis_file: RedisFileChoice,
+    /// Whether `save` is empty on request, and not merely by default.
+    pub(crate) declines_saves: bool,
 }

@@ -46,7 +46,10 @@ fn files(directory: &Path) -> Vec<String> {
 
 #[test]
 fn a_shutdown_saves_what_redis_would_save() {
+    let as_redis = Spec::threads(2).durable().arg("--appendonly").arg("no");
     for (spec, command, is_kept) in [
+        (as_redis.clone(), "", true),
+        (as_redis.arg("--save").arg(""), "", false),
         (saving(), "", true),
         (saving(), "SHUTDOWN", true),
         (saving(), "SHUTDOWN NOSAVE", false),
@@ -198,6 +201,7 @@ fn a_log_that_is_switched_under_writes_loses_nothing() {
         (&plain, "yes", Signal::KILL, &plain),
         (&durable, "no yes no yes", Signal::KILL, &durable),
         (&saving().durable(), "no", Signal::TERM, &durable),
+        (&durable, "no", Signal::TERM, &durable),
         (&saving(), "yes no", Signal::TERM, &saving()),
         (&saving(), "yes", Signal::TERM, &saving()),
     ] {

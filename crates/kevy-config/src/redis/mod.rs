@@ -58,9 +58,10 @@ const UNSUPPORTED: [(&str, &str, &str); 4] = [
 ];
 /// The directives that name the Redis data files to import at the first start, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
+/// Redis's save points, on which `appendonly no` relies unless `save` is set.
+pub(crate) const SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 /// Redis's defaults for persistence. A `redis.conf` that names one of them expects Redis's default for the other.
-const PERSISTENCE_DEFAULTS: [(&str, &str); 2] =
-    [("appendonly", "no"), ("save", "3600 1 300 100 60 10000")];
+const PERSISTENCE_DEFAULTS: [(&str, &str); 2] = [("appendonly", "no"), ("save", SAVE_POINTS)];
 /// The rules of the default user when nothing is restricted. Redis's `CONFIG REWRITE` writes such a line.
 const OPEN_RULES: [&str; 10] = [
     "on",
@@ -277,15 +278,7 @@ impl Draft {
 
     /// Applies the Redis directives that depend on each other, once all inputs are read.
     pub(super) fn settle_redis_names(&mut self) {
-        let is_unset =
-            PERSISTENCE_DEFAULTS.map(|(name, _)| self.origin_of(&[name]) == Origin::Default);
-        if self.deferred.has_redis_defaults && is_unset.contains(&false) {
-            for ((name, value), _) in
-                (PERSISTENCE_DEFAULTS.into_iter().zip(is_unset)).filter(|it| it.1)
-            {
-                self.set_by_name(name, value, Origin::Default);
-            }
-        }
+        self.complete_persistence();
         let deferred = std::mem::take(&mut self.deferred);
         self.choose_redis_files(&deferred);
         if let Some(origin) = deferred.no_failover {
@@ -335,6 +328,23 @@ impl Draft {
             );
             self.warn(origin, problem, "remove them to silence this warning");
         }
+    }
+
+    /// Applies Redis's default for `appendonly` or `save`, where the other one is given as it would be to Redis.
+    fn complete_persistence(&mut self) {
+        let is_unset =
+            PERSISTENCE_DEFAULTS.map(|(name, _)| self.origin_of(&[name]) == Origin::Default);
+        let asks_for_saves =
+            self.deferred.appendonly == Some((false, self.origin_of(&["appendonly"])));
+        if asks_for_saves || self.deferred.has_redis_defaults && is_unset.contains(&false) {
+            for ((name, value), _) in
+                (PERSISTENCE_DEFAULTS.into_iter().zip(is_unset)).filter(|it| it.1)
+            {
+                self.set_by_name(name, value, Origin::Default);
+            }
+        }
+        self.settings.launch.declines_saves = self.settings.persistence.save.is_empty()
+            && self.origin_of(&["save"]) != Origin::Default;
     }
 
     fn choose_redis_files(&mut self, deferred: &DeferredDirectives) {

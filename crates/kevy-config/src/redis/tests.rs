@@ -56,11 +56,49 @@ fn a_rewrite_names_both_settings_of_persistence_once_one_changes() {
     for (change, added) in [
         (["hz", "20"], "hz 20\n"),
         (["save", "60 1"], "appendonly yes\nsave 60 1\n"),
-        (["appendonly", "no"], "appendonly no\nsave \"\"\n"),
+        (
+            ["appendonly", "no"],
+            "appendonly no\nsave 3600 1 300 100 60 10000\n",
+        ),
+        (["save", ""], ""),
     ] {
         let mut settings = read(text).settings;
         settings.config_set(&change.map(str::as_bytes)).unwrap();
         assert_eq!(settings.rewritten(text).unwrap(), format!("{text}{added}"));
+    }
+}
+
+#[test]
+fn appendonly_no_implies_the_save_points_of_redis_unless_save_is_set() {
+    let points = |flags: &[(&'static str, &str)], variable: &str| {
+        let inputs = Inputs {
+            flags: (flags.iter().map(|(flag, value)| (*flag, (*value).into()))).collect(),
+            environment: vec![(variable.into(), "no".into())],
+            file: None,
+        };
+        resolve(&inputs).unwrap().settings.persistence.save.len()
+    };
+    assert_eq!(points(&[("appendonly", "no")], "OTHER"), 3);
+    assert_eq!(points(&[], "KEVY_APPENDONLY"), 3);
+    assert_eq!(points(&[("save", "5 5")], "KEVY_APPENDONLY"), 1);
+    assert_eq!(points(&[("save", "")], "KEVY_APPENDONLY"), 0);
+    assert_eq!(points(&[("--no-aof", "false")], "KEVY_APPENDONLY"), 0);
+    assert_eq!(points(&[("appendonly", "yes")], "KEVY_APPENDONLY"), 0);
+    assert_eq!(points(&[], "KEVY_AOF"), 0);
+}
+
+#[test]
+fn switching_the_log_off_implies_the_save_points_of_redis_unless_save_is_set() {
+    for (text, change, points) in [
+        ("port 1", &["appendonly", "no"][..], 3),
+        ("port 1", &["appendonly", "no", "save", ""], 0),
+        ("appendonly yes\nsave ''", &["appendonly", "no"], 0),
+        ("appendonly yes\nsave 5 5", &["appendonly", "no"], 1),
+    ] {
+        let mut settings = read(text).settings;
+        let words: Vec<_> = change.iter().map(|word| word.as_bytes()).collect();
+        settings.config_set(&words).unwrap();
+        assert_eq!(settings.persistence.save.len(), points, "{text} {change:?}");
     }
 }
 
@@ -309,6 +347,8 @@ fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
                 resolved.warnings.drain(..).len(),
                 usize::from(name == "save")
             );
+            let declines_saves = std::mem::take(&mut resolved.settings.launch.declines_saves);
+            assert_eq!(declines_saves, name == "save");
             assert_eq!(resolved, defaults, "{name}");
         }
     }
