@@ -36,7 +36,8 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     let converted = resolve("kevy.toml", &first.to_toml()).expect("it is converted");
     assert_eq!(stated(&converted), stated(&first));
     let mut changed = first;
-    changed.settings.server.maxmemory ^= 1;
+    let maxmemory = (changed.settings.server.maxmemory ^ 1).to_string();
+    _ = (changed.settings).config_set(&[b"maxmemory", maxmemory.as_bytes()]);
     changed.settings.server.shutdown_timeout ^= 1;
     if let Ok(text) = changed.settings.rewritten(text) {
         let after = resolve("file", &text).expect("it loads");

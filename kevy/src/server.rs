@@ -14,11 +14,12 @@ use crate::history::Archiver;
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
+use crate::startup::container::Container;
 use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
 use crate::startup::server_directory::ServerDirectory;
 use crate::startup::service_manager::{State, notify};
-use crate::startup::{StartError, config_file, container, logging, signals, usage};
+use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
 use kevy_config::{Configuration, Settings};
 use kevy_log::fs::FileDisk;
@@ -82,7 +83,7 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
         directory: Arc::new(directory),
         process,
         reclaimer,
-        container_bytes: container::memory_limit(),
+        container: Container::detect(),
         runtime: Runtime::choose(),
     };
 
@@ -98,15 +99,6 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
         );
     }
     warn_if_open(&settings);
-    if let Some(limit_bytes) = common.container_bytes
-        && let Some(warning) = container::warning(
-            settings.server.maxmemory,
-            limit_bytes,
-            settings.server.threads,
-        )
-    {
-        tracing::warn!("{warning}");
-    }
     let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
     block_on(resume_removed_scopes(disk, &mut settings))
         .map_err(|fault| unusable(&settings, &fault))?;
@@ -158,7 +150,7 @@ struct Common {
     directory: Arc<ServerDirectory>,
     process: Process,
     reclaimer: BackgroundReclaimer,
-    container_bytes: Option<u64>,
+    container: Container,
     board: Option<Board>,
 }
 
@@ -168,6 +160,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
         board.reset(settings.server.threads);
     }
     limit_clients(&mut settings)?;
+    common.container.fit_maxmemory(&mut settings);
     let available = ports::without_missing(&settings, &settings.server.optional_addresses);
     let (listeners, role) = ports::bind_for_role(available)?;
     // The files are loaded only after the ports are bound, because a Redis that still has the port

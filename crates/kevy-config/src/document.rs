@@ -183,6 +183,7 @@ fn example_value(row: Row) -> &'static str {
         "cluster-follow" => "\"app:billing:\"",
         "accept-shards" | "min-replicas-to-write" => "1",
         "appendfsync" => "\"always\"",
+        "maxmemory" => "\"1gb\"",
         _ => "6004",
     }
 }

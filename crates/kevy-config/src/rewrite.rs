@@ -28,6 +28,7 @@ impl Settings {
         let differing = rows().find(|row| row.toml_text(&after) != row.toml_text(self));
         // These fields are not in the settings table, so they are excluded from the comparison.
         after.launch = self.launch;
+        after.default_maxmemory_to(self.server.maxmemory);
         (after.server.optional_addresses).clone_from(&self.server.optional_addresses);
         (after.persistence.redis_files).clone_from(&self.persistence.redis_files);
         (after.replication.credentials).clone_from(&self.replication.credentials);
@@ -145,6 +146,22 @@ mod tests {
     }
 
     #[test]
+    fn a_maxmemory_that_was_fitted_to_a_container_is_shown_but_not_written() {
+        for text in ["", "port 7000\n"] {
+            let mut settings = resolved(text, &base()).unwrap();
+            assert!(settings.default_maxmemory_to(5000));
+            let shown = settings.config_get(&[b"maxmemory"], |a, b| a == b);
+            assert_eq!(shown, [("maxmemory".into(), b"5000".into())]);
+            assert_eq!(settings.rewritten(text).unwrap(), text);
+
+            settings.config_set(&[b"maxmemory", b"0"]).unwrap();
+            let mut next = resolved(&settings.rewritten(text).unwrap(), &base()).unwrap();
+            assert!(!next.default_maxmemory_to(5000));
+            assert_eq!(next.server.maxmemory, 0);
+        }
+    }
+
+    #[test]
     fn every_directive_round_trips_through_a_rewrite() {
         let mut all = base();
         for row in rows() {
@@ -196,7 +213,7 @@ mod tests {
     fn a_rewrite_preserves_comments_order_and_notation() {
         let before = "# mine\n[monitoring]\nslowlog_max_len = 5 # few\n\n[server]\n# much\nmaxmemory = \"1024mb\"\nhz = 20\n";
         let mut settings = base();
-        settings.server.maxmemory = 1 << 30;
+        settings.config_set(&[b"maxmemory", b"1gb"]).unwrap();
         settings.server.hz = 30;
         settings.server.timeout = 9;
         settings.monitoring.slowlog_max_len = 6;

@@ -53,6 +53,15 @@ impl Settings {
         self.memory.maxmemory_clients.bytes(self.server.maxmemory)
     }
 
+    /// Uses `bytes` for `maxmemory`, unless that is set. Returns whether it did. No file gets this value, since the next start may have
+    /// another limit.
+    pub fn default_maxmemory_to(&mut self, bytes: u64) -> bool {
+        if !self.memory.is_maxmemory_set {
+            self.server.maxmemory = bytes;
+        }
+        !self.memory.is_maxmemory_set
+    }
+
     /// How many shards accept connections: shards `0..n`.
     pub fn accepting_shards(&self) -> u16 {
         self.server.accept_shards.unwrap_or(self.server.threads)
@@ -217,6 +226,8 @@ impl Default for Search {
 )]
 #[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Memory {
+    /// Whether `maxmemory` was given, and is not the default or the value that fits a container.
+    pub(crate) is_maxmemory_set: bool,
     pub maxmemory_samples: u32,
     pub maxmemory_eviction_tenacity: u32,
     pub active_expire_effort: u32,
@@ -237,6 +248,7 @@ pub struct Memory {
 impl Default for Memory {
     fn default() -> Self {
         Self {
+            is_maxmemory_set: false,
             maxmemory_samples: 5,
             maxmemory_eviction_tenacity: 10,
             active_expire_effort: 1,

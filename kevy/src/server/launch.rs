@@ -52,7 +52,7 @@ type Poller = (Poll, Idleness);
 
 /// Where memory is short, only shard 0 gets an executor, which costs about 250 KB. The other shards hardly use files.
 fn runtime_of(shard: u16, settings: &Settings, common: &Common) -> Runtime {
-    let limit_bytes = memory_limit(settings, common.container_bytes);
+    let limit_bytes = memory_limit(settings, common.container.limit_bytes());
     if shard > 0 && is_short(limit_bytes.unwrap_or(0), settings.server.threads) {
         Runtime::Threads
     } else {
@@ -125,7 +125,7 @@ pub(super) fn launches(
             directory: Arc::clone(&common.directory),
             archive: None,
             reclaimer: common.reclaimer.clone(),
-            container_bytes: common.container_bytes,
+            container_bytes: common.container.limit_bytes(),
             doorbells: Arc::clone(doorbells),
             board: common.board.clone(),
         });

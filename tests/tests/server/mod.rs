@@ -7,6 +7,7 @@ mod cluster;
 mod command_table;
 mod compression;
 mod connections;
+mod container;
 mod databases;
 mod dump;
 mod eviction;

@@ -16,10 +16,17 @@ pub(super) static ROWS: &[Directive] = &[
         kind: Kind::Memory {
             min: 0,
             max: u64::MAX,
-            field: plain!(server.maxmemory),
+            field: Field {
+                read: |settings| {
+                    (settings.memory.is_maxmemory_set).then_some(settings.server.maxmemory)
+                },
+                write: |settings, bytes| {
+                    (settings.server.maxmemory, settings.memory.is_maxmemory_set) = (bytes, true);
+                },
+            },
         },
         live: Live::Yes,
-        about: "Memory limit for data, over all shards; maxmemory_policy applies above it. 0: no limit.",
+        about: "Memory limit for data, over all shards; maxmemory_policy applies above it. 0: no limit. Unset: what fits the container's hard limit, or no limit without one.",
         ..ROW
     },
     Directive {

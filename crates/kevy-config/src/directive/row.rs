@@ -77,6 +77,10 @@ impl Directive {
         if self.name == MIN_REPLICAS && settings.replication.min_replicas_to_write.is_none() {
             return AUTO.into();
         }
+        if self.name == "maxmemory" {
+            // Clients are told the limit in force, also if nobody has set it.
+            return settings.server.maxmemory.to_string();
+        }
         self.mark_optional(self.redis_text(settings, name), " ", settings)
     }
 
