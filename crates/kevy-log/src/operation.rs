@@ -50,9 +50,11 @@ pub enum DiskTask {
     Load,
     /// Persisting election state: this node's epoch and vote, or the members' addresses if the node is not a member itself.
     Ballot,
-    /// Storing the state or the incoming keys of scopes (key prefixes with their own writer). A node without scopes uses this task to
-    /// save an RDB file or to switch `appendonly`.
+    /// Storing the state or the incoming keys of scopes (key prefixes with their own writer). A node that syncs from a primary uses this
+    /// task for the files of that sync.
     Scopes,
+    /// Saving an RDB file, or switching `appendonly`.
+    Directory,
 }
 
 /// What to do with a file.

@@ -13,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
 
 /// The data directory, and its lock once this process holds it.
 #[derive(Debug)]
@@ -87,6 +88,17 @@ impl ServerDirectory {
 impl DataDirectory for ServerDirectory {
     fn dump_file(&self) -> &str {
         &self.dump_file
+    }
+
+    fn has_dump(&self) -> bool {
+        self.path.join(&self.dump_file).exists()
+    }
+
+    fn mark_log_as_newest(&self) -> Result<(), String> {
+        // A start compares the times of modification. Unlike a write, this cannot undo a concurrent change of the layout.
+        let path = self.path.join(LAYOUT_FILE);
+        let marked = fs::File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+        marked.map_err(|error| format!("{}: {error}", path.display()))
     }
 
     fn claim(&self) -> Result<Listing, String> {

@@ -3,6 +3,7 @@
 
 mod at_start;
 mod backup;
+mod beside_log;
 mod newer;
 mod saving;
 

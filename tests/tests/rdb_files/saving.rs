@@ -17,13 +17,13 @@ fn saving() -> Spec {
     Spec::threads(3).arg("--save").arg("3600 1")
 }
 
-fn info(client: &mut Connection, field: &str) -> String {
+pub(super) fn info(client: &mut Connection, field: &str) -> String {
     let text = client.run("INFO persistence").text();
     let value = |line: &str| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned());
     text.lines().find_map(value).expect("there is such a field")
 }
 
-fn await_info(client: &mut Connection, field: &str, value: &str) {
+pub(super) fn await_info(client: &mut Connection, field: &str, value: &str) {
     poll(|| (info(client, field) == value).then_some(())).expect(field);
 }
 

@@ -70,7 +70,7 @@ pub(super) static ROWS: &[Directive] = &[
             show: |settings| save_points_text(&settings.persistence.save),
             expects: "pairs \"<seconds> <changes>\", or nothing",
         },
-        about: "Save points: pairs of seconds and changes after which a snapshot is taken. Without the log, the snapshot is the RDB file, and a shutdown saves it too. With the log, snapshots only shorten the next start.",
+        about: "Save points: pairs of seconds and changes after which a snapshot is taken. Without the log, the snapshot is the RDB file, and a shutdown saves it too. With the log, snapshots only shorten the next start, and update an RDB file that exists.",
         ..ROW
     },
     Directive {
@@ -89,7 +89,7 @@ pub(super) static ROWS: &[Directive] = &[
             expects: "the name of a file in dir",
         },
         live: Live::Protected,
-        about: "The RDB file that a server without the log saves and loads.",
+        about: "The RDB file that a server without the log saves and loads. With the log, saves update it if it exists.",
         ..ROW
     },
     Directive {

@@ -47,7 +47,11 @@ impl Journal {
                 self.end_removal(result.err().as_ref());
                 return JournalEvent::Nothing;
             }
-            DiskTask::Snapshot | DiskTask::Load | DiskTask::Ballot | DiskTask::Scopes => {
+            DiskTask::Snapshot
+            | DiskTask::Load
+            | DiskTask::Ballot
+            | DiskTask::Scopes
+            | DiskTask::Directory => {
                 return JournalEvent::Nothing;
             }
         };

@@ -28,6 +28,15 @@ pub trait DataDirectory: Debug + Send + Sync {
     /// The name of the RDB file that is saved.
     fn dump_file(&self) -> &str;
 
+    /// Whether that file exists.
+    fn has_dump(&self) -> bool;
+
+    /// Makes the log count as newer than any RDB file that has been written so far, so that no start prefers such a file to it.
+    ///
+    /// # Errors
+    /// A message for the operator if the directory cannot be changed.
+    fn mark_log_as_newest(&self) -> Result<(), String>;
+
     /// Locks the directory for this process if necessary, and lists it. After success, any log in the directory is safe to replace: it
     /// holds nothing that the server has not loaded.
     ///
@@ -51,6 +60,8 @@ pub(crate) struct Saving {
     pub(crate) directory: OnceLock<Arc<dyn DataDirectory>>,
     /// The log is on and complete, so a restart would load it.
     pub(crate) is_logged: AtomicBool,
+    /// The RDB file existed when the directory was last looked at.
+    has_dump: AtomicBool,
     pub(crate) status: Mutex<SaveStatus>,
 }
 
@@ -76,6 +87,7 @@ impl Saving {
                 ..SaveStatus::default()
             }),
             directory: OnceLock::new(),
+            has_dump: false.into(),
         }
     }
 }
@@ -91,7 +103,19 @@ impl Durability {
         saving.directory.get().is_some() && !saving.is_logged.load(SeqCst)
     }
 
-    /// Whether an RDB file is saved automatically, at `save` points and at shutdown.
+    /// Whether saves write the RDB file. With the log on they do so only if it exists, since a backup script may then rely on it.
+    pub(crate) fn keeps_dump(&self) -> bool {
+        self.saves_dumps() || self.saving().has_dump.load(SeqCst)
+    }
+
+    /// Updates [`Durability::keeps_dump`] from the directory.
+    pub(crate) fn look_for_dump(&self) {
+        let saving = self.saving();
+        let has_dump = saving.directory.get().is_some_and(|it| it.has_dump());
+        saving.has_dump.store(has_dump, SeqCst);
+    }
+
+    /// Whether the data depends on the RDB file that is saved at `save` points and at shutdown.
     pub(crate) fn has_save_points(&self, env: &Env) -> bool {
         !env.settings().persistence.save.is_empty() && self.saves_dumps()
     }
@@ -103,7 +127,7 @@ impl Durability {
         (has_failed && env.settings().persistence.stop_writes_on_bgsave_error).then_some(SAVE_FAILS)
     }
 
-    /// The data for `INFO` and `LASTSAVE` when the log is off. `changes` is the total change count of all stores.
+    /// The data for `INFO` and `LASTSAVE` while saves write the RDB file. `changes` is the total change count of all stores.
     pub(crate) fn dump_report(&self, env: &Env, changes: u64) -> SaveReport {
         let status = *self.saving().status.lock();
         let running = |since| (SaveKind::Save, env.now().monotonic.saturating_since(since));

@@ -316,7 +316,13 @@ impl Durability {
         let shared = &self.shared.log;
         if let Some(mut log) = self.own_log() {
             let derived_bytes = shared.derived_bytes.swap(0, Relaxed);
-            log.want_snapshot_if_due(env, shared.changes.load(Relaxed), derived_bytes);
+            // A save point that writes the RDB file takes its snapshot afterwards.
+            let points = if self.keeps_dump() {
+                &[][..]
+            } else {
+                &env.settings().persistence.save
+            };
+            log.want_snapshot_if_due(env, points, shared.changes.load(Relaxed), derived_bytes);
         }
     }
 

@@ -6,6 +6,7 @@ use super::log::Log;
 use super::walk::{Walk, Walked};
 use super::{Durability, Event};
 use crate::base::{Caller, Env, NodeEvent, Reply};
+use kevy_config::SavePoint;
 use kevy_elect::mark;
 use kevy_log::{DiskFault, SnapshotWriter};
 use kevy_proto::replication::Position;
@@ -292,9 +293,15 @@ impl Log {
         }
     }
 
-    /// Requests a snapshot if a save point or the log's size calls for one. `changes` is the total change count.
+    /// Requests a snapshot if one of the save `points` or the log's size calls for one. `changes` is the total change count.
     /// `derived_bytes` is how much the commands logged since the last call would read from other keys when replayed.
-    pub(super) fn want_snapshot_if_due(&mut self, env: &Env, changes: u64, derived_bytes: u64) {
+    pub(super) fn want_snapshot_if_due(
+        &mut self,
+        env: &Env,
+        points: &[SavePoint],
+        changes: u64,
+        derived_bytes: u64,
+    ) {
         self.journal.count_derived_bytes(derived_bytes);
         let report = self.save_report(env, changes);
         if self.snapshots.is_active()
@@ -307,8 +314,7 @@ impl Log {
         let percentage = u64::from(settings.auto_aof_rewrite_percentage);
 
         let since = env.now().unix.0 / 1000 - report.last_save_seconds;
-        let is_due = settings
-            .save
+        let is_due = points
             .iter()
             .any(|point| since >= point.seconds as i64 && report.changes_since >= point.changes);
         if is_due && report.changes_since > 0 {

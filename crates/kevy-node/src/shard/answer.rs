@@ -4,7 +4,7 @@ use super::Shard;
 use crate::base::{Caller, Env, Slot};
 use crate::clients::Session;
 use crate::durability::SaveKind;
-use crate::exec::{Answer, ClientFilter, DirectoryRequest, Query, Summary};
+use crate::exec::{Answer, ClientFilter, Query, Summary};
 use crate::scopes::{STARTING, ScopeRequest, Scoping};
 use crate::store::ScopeSet;
 use bytes::Bytes;
@@ -116,21 +116,21 @@ impl Shard {
     }
 
     fn answer_save(&mut self, kind: SaveKind, waits: bool, caller: Caller) {
-        self.save(kind, waits.then_some(caller));
-        if !waits {
-            self.reply(caller, Answer::Done);
-        }
-    }
-
-    fn save(&mut self, kind: SaveKind, caller: Option<Caller>) {
-        if kind == SaveKind::Save && self.durability.saves_dumps() {
-            self.request_job(DirectoryRequest::Save, caller);
+        let waiting = waits.then_some(caller);
+        self.durability.look_for_dump();
+        if kind == SaveKind::Save && self.durability.keeps_dump() {
+            if let Some(refusal) = self.request_save(waiting) {
+                return self.reply(caller, Answer::Failed(refusal));
+            }
         } else if self
-            .with_log(|log, _, _| log.want_snapshot(kind, caller))
+            .with_log(|log, _, _| log.want_snapshot(kind, waiting))
             .is_none()
-            && let Some(caller) = caller
+            && waits
         {
             self.reply(caller, Answer::Count(1));
+        }
+        if !waits {
+            self.reply(caller, Answer::Done);
         }
     }
 

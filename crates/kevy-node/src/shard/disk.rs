@@ -88,7 +88,7 @@ impl Shard {
             });
         } else if task == DiskTask::Ballot {
             self.with_elector(|elector, cx| elector.handle_ballot(cx.env, &result));
-        } else if task == DiskTask::Scopes && self.scopes.is_none() {
+        } else if task == DiskTask::Directory {
             self.handle_directory_job_disk(&result);
         } else if task == DiskTask::Scopes {
             self.with_control(|control, env| control.member().handle_disk(&result, env.clock()));

@@ -211,6 +211,12 @@ impl Shard {
     fn refusal_of_backup(&mut self, selects_scopes: bool) -> Option<ErrorReply> {
         let is_full = !self.durability.has_room_for_backup();
         let too_many = ErrorReply::text("ERR too many backups are under way; try again later");
+        self.refusal_of_partial_backup(selects_scopes)
+            .or(is_full.then_some(too_many))
+    }
+
+    /// Refuses a backup that would lack keys. All stores must be latched.
+    pub(crate) fn refusal_of_partial_backup(&mut self, selects_scopes: bool) -> Option<ErrorReply> {
         self.refusal(Intent::Read)
             .or_else(|| {
                 self.scopes
@@ -218,13 +224,12 @@ impl Shard {
                     .filter(|_| !selects_scopes)?
                     .refusal_of_backup()
             })
-            .or(is_full.then_some(too_many))
             .or_else(|| self.awaits_first_copy().then_some(NO_COPY))
     }
 
     /// Refuses a backup of stale data, since the file would not show that it lacks writes. `kevy backup` recognizes
     /// this error by the text `--allow-stale`.
-    fn refusal_of_stale_backup(&self) -> Option<ErrorReply> {
+    pub(crate) fn refusal_of_stale_backup(&self) -> Option<ErrorReply> {
         let is_link_down = self.role().is_link_down();
         let reason = self
             .follower_fault()

@@ -27,7 +27,7 @@ const SAVING: NodeCommand = NodeCommand {
 pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "save",
-        summary: "Writes a snapshot, or without a log the RDB file, and replies once it is complete; others are served meanwhile.",
+        summary: "Writes a snapshot of the log, and the RDB file if that exists or there is no log. Replies once they are complete; others are served meanwhile.",
         run: save,
         ..SAVING
     },
@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             .with(Flags::NOSCRIPT)
             .with(Flags::NO_ASYNC_LOADING),
         complexity: "O(1)",
-        summary: "Begins a snapshot, or without a log the RDB file.",
+        summary: "Begins what SAVE does.",
         syntax: "[SCHEDULE]",
         run: background_save,
         ..SAVING
@@ -57,7 +57,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "lastsave",
         flags: ALWAYS.with(Flags::FAST),
         complexity: "O(1)",
-        summary: "Returns when the last snapshot was complete, in Unix seconds.",
+        summary: "Returns when the last save was complete, in Unix seconds.",
         tips: &[Tip::RandomOutput],
         run: last_save,
         ..SAVING
@@ -147,7 +147,12 @@ fn background_save(
     } else {
         "Background saving started"
     };
-    let finish = Finish::new(move |_, _, _, reply| reply.simple(text));
+    let finish = Finish::new(move |_, _, answers, reply| {
+        match answers.into_iter().find_map(Answer::failure) {
+            Some(error) => reply.error(&error),
+            None => reply.simple(text),
+        }
+    });
     Ok(Outcome::Ask(Query::Save(SaveKind::Save, false), finish))
 }
 
@@ -168,12 +173,12 @@ fn last_save(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> A
     let finish = Finish::new(|shard, _, answers, reply| {
         let reports = answers.into_iter().filter_map(Answer::save_report);
         let seconds = reports.map(|report| report.last_save_seconds).min();
-        let without_log = shard
+        let of_dump = shard
             .durability
             .dump_report(&shard.env, 0)
             .last_save_seconds;
-        let has_log = !shard.durability.saves_dumps();
-        reply.integer(seconds.filter(|_| has_log).unwrap_or(without_log));
+        let is_of_log = !shard.durability.keeps_dump();
+        reply.integer(seconds.filter(|_| is_of_log).unwrap_or(of_dump));
     });
     Ok(Outcome::Ask(
         Query::Summary { histograms: false },

@@ -1,7 +1,7 @@
 //! The file operations of saves and log switches.
 
 use super::{Job, Step};
-use crate::durability::{Dump, Listing, SWITCHED_FILE, UNFINISHED_FILE};
+use crate::durability::{DataDirectory, Dump, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 use crate::exec::{Answer, DirectoryPhase, DirectoryRequest};
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -65,8 +65,12 @@ fn remove(name: &str) -> Step {
 
 impl Shard {
     pub(super) fn claim_directory(&self) -> Result<Listing, String> {
+        self.data_directory()?.claim()
+    }
+
+    pub(super) fn data_directory(&self) -> Result<&dyn DataDirectory, String> {
         let directory = self.durability.saving().directory.get();
-        directory.ok_or("there is no data directory")?.claim()
+        Ok(&**directory.ok_or("there is no data directory")?)
     }
 
     fn dump_file(&self) -> &str {
@@ -78,17 +82,21 @@ impl Shard {
         format!("{}{TEMPORARY_SUFFIX}", self.dump_file())
     }
 
-    pub(super) fn steps_of_save(&self) -> [Step; 7] {
+    pub(super) fn steps_of_save(&self) -> VecDeque<Step> {
         let (temporary, to) = (self.temporary_file(), self.dump_file().to_owned());
-        [
+        let mut steps = VecDeque::from([
             Step::BeginDump,
             remove(&temporary),
             Step::WriteDump,
             Step::File(temporary.clone(), DiskAction::Sync),
-            Step::File(temporary, DiskAction::Rename { to }),
-            Step::RetireLog,
-            Step::Sweep,
-        ]
+        ]);
+        let rename = Step::File(temporary, DiskAction::Rename { to });
+        steps.extend(if self.durability.saves_dumps() {
+            [rename, Step::RetireLog, Step::Sweep]
+        } else {
+            [Step::KeepLog, rename, Step::Snapshots]
+        });
+        steps
     }
 
     pub(super) fn steps_after_failed_save(&self, job: &Job) -> VecDeque<Step> {
@@ -107,6 +115,9 @@ impl Shard {
         let status = &self.durability.saving().status;
         status.lock().running_since.get_or_insert(now);
         self.claim_directory()?;
+        if let Some(refusal) = self.refusal_of_dump() {
+            return Err(refusal.to_string());
+        }
         let Some((dump, changes)) = self.dump_now() else {
             self.lifecycle.directory_jobs.retry_at = now + RETRY_AFTER_CHANGE;
             return Ok(false);

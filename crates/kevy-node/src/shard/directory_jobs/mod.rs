@@ -1,8 +1,8 @@
 //! Jobs on the data directory that shard 0 runs for the whole process: RDB saves, including the one before a shutdown,
 //! and switching the log on or off. One job runs at a time, as a list of steps.
 //!
-//! If the layout file exists, the log that it names has the newest data. So an RDB save removes that file, and
-//! switching the log on writes it last.
+//! If the layout file exists, the log that it names has the newest data. So an RDB save without the log removes
+//! that file, and switching the log on writes it last.
 
 mod files;
 mod phases;
@@ -61,6 +61,8 @@ enum Step {
     File(String, DiskAction),
     BeginDump,
     WriteDump,
+    /// Record that the log is not older than the dump.
+    KeepLog,
     /// Remove the log's layout file, since the dump is newer.
     RetireLog,
     /// Remove the log files that the layout file does not refer to.
@@ -83,6 +85,7 @@ impl DirectoryJobs {
             Step::WriteDump => job.dump.as_ref()?.deadline(),
             Step::All(_)
             | Step::File(..)
+            | Step::KeepLog
             | Step::RetireLog
             | Step::Sweep
             | Step::PlanLog
@@ -110,10 +113,8 @@ impl DirectoryJobs {
 
     fn start(&mut self, file: &str, action: DiskAction) {
         self.is_disk_busy = true;
-        // The task only tags the operation, so that its result is routed back here. `DiskTask::Scopes` is free to
-        // use here, since a server with scopes never saves dumps or switches its log.
         self.operation = Some(DiskOperation {
-            task: DiskTask::Scopes,
+            task: DiskTask::Directory,
             file: file.into(),
             action,
         });
@@ -170,6 +171,7 @@ impl Shard {
             Step::File(file, action) => self.lifecycle.directory_jobs.start(&file, action),
             Step::BeginDump => return Ok((!self.begin_dump(job)?).then_some(step)),
             Step::WriteDump => return Ok((!self.write_dump(job)).then_some(step)),
+            Step::KeepLog => self.data_directory()?.mark_log_as_newest()?,
             Step::RetireLog => job.prepend(files::retirement(&self.claim_directory()?)),
             Step::Sweep => job.prepend(files::sweep(&self.claim_directory()?)),
             Step::PlanLog => job.prepend(self.plan_log()?),
@@ -199,15 +201,14 @@ impl Shard {
         };
     }
 
-    fn end_job(&mut self, job: Job) {
+    fn end_job(&mut self, mut job: Job) {
+        if job.request == DirectoryRequest::Save && job.has_failed_answer {
+            job.fault = Some("the snapshot of the log cannot be written".into());
+        }
+        self.durability.look_for_dump();
         let error = match (job.request, &job.fault) {
             (DirectoryRequest::Log(is_on), None) => {
                 tracing::info!("The log is switched {}", if is_on { "on" } else { "off" });
-                if is_on && !self.env.settings().persistence.save.is_empty() {
-                    tracing::warn!(
-                        "While the log is on, no RDB file is saved. Take backups with `kevy backup`"
-                    );
-                }
                 self.publish_admission();
                 None
             }
@@ -248,6 +249,19 @@ impl Shard {
             self.lifecycle.directory_jobs.job = Some(job);
         }
         self.drive_directory_jobs();
+    }
+
+    /// Why a server with a log must not replace its RDB file now. Its data may be partial or stale, which the file would not show.
+    fn refusal_of_dump(&mut self) -> Option<ErrorReply> {
+        if self.durability.saves_dumps() {
+            return None;
+        }
+        self.latch_all();
+        self.stores.refresh_admission();
+        let refusal =
+            (self.refusal_of_partial_backup(false)).or_else(|| self.refusal_of_stale_backup());
+        self.stores.release();
+        refusal
     }
 
     /// Begins a dump, and returns it with the change count that it covers. `None` while the stores do not hold a complete dataset.

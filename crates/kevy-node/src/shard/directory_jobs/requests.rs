@@ -8,6 +8,7 @@ use crate::replication::RoleRequest;
 use crate::shard::Shard;
 use kevy_config::live::failed;
 use kevy_proto::ids::ShardId;
+use kevy_proto::resp::ErrorReply;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -19,6 +20,19 @@ impl Shard {
     /// Lets the server save without a log, and switch its log. To be called on every shard before its first event-loop iteration.
     pub fn set_data_directory(&mut self, directory: Arc<dyn DataDirectory>) {
         self.durability.saving().directory.get_or_init(|| directory);
+        self.durability.look_for_dump();
+    }
+
+    /// Handles `SAVE` or `BGSAVE` by writing the RDB file. Returns the error if that is refused at once.
+    pub(in crate::shard) fn request_save(&mut self, caller: Option<Caller>) -> Option<ErrorReply> {
+        let refusal = self.refusal_of_dump();
+        if refusal.is_some() {
+            // A script may ignore the reply, and look at `INFO` instead.
+            self.durability.saving().status.lock().has_failed = true;
+        } else {
+            self.request_job(DirectoryRequest::Save, caller);
+        }
+        refusal
     }
 
     /// Queues a save or a log switch on shard 0. `caller` gets its result.
@@ -97,7 +111,7 @@ impl Shard {
 
     fn plan_job(&mut self, request: DirectoryRequest) -> VecDeque<Step> {
         match (request, self.durability.saves_dumps()) {
-            (DirectoryRequest::Save, true) => self.steps_of_save().into(),
+            (DirectoryRequest::Save, _) => self.steps_of_save(),
             (DirectoryRequest::Shutdown { .. }, true) => {
                 let pause = [Step::All(DirectoryPhase::Pause)].into_iter();
                 pause.chain(self.steps_of_save()).collect()
@@ -115,7 +129,9 @@ impl Shard {
     pub(in crate::shard) fn save_if_due(&mut self) {
         let (directory_jobs, now) = (&self.lifecycle.directory_jobs, self.env.now());
         if self.env.id() != ShardId(0)
-            || !self.durability.has_save_points(&self.env)
+            || self.env.settings().persistence.save.is_empty()
+            || !self.durability.keeps_dump()
+            || self.is_loading()
             || directory_jobs.is_busy()
             || now.monotonic < directory_jobs.retry_at
         {
@@ -134,7 +150,11 @@ impl Shard {
         }
         self.stores.release();
         if changes.saturating_sub(status.changes_saved) >= least {
-            self.request_job(DirectoryRequest::Save, None);
+            // The file may have been removed since the last save.
+            self.durability.look_for_dump();
+            if self.durability.keeps_dump() {
+                self.request_job(DirectoryRequest::Save, None);
+            }
         }
     }
 }

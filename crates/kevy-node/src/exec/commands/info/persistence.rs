@@ -32,9 +32,9 @@ fn snapshot_fields(shard: &Shard, total: &Total, reports: &[SaveReport]) -> Fiel
     let of_dumps = [shard
         .durability
         .dump_report(&shard.env, total.sum(|s| s.changes))];
-    let has_log = !reports.is_empty() && !shard.durability.saves_dumps();
-    let reports = if has_log { reports } else { &of_dumps };
-    let changes = if has_log {
+    let is_of_log = !reports.is_empty() && !shard.durability.keeps_dump();
+    let reports = if is_of_log { reports } else { &of_dumps };
+    let changes = if is_of_log {
         let all = total.sum(|s| s.changes);
         all.saturating_sub(shard.durability.changes_saved())
             .to_string()
