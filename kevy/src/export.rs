@@ -3,9 +3,7 @@
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::data_directory;
-use crate::transfer::{
-    Progress, ProgressDisk, STANDARD_STREAM, TransferError, say, warn_of_missing_scopes,
-};
+use crate::transfer::{Progress, ProgressDisk, STANDARD_STREAM, TransferError, check_scopes, say};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_lite::future::block_on;
@@ -37,6 +35,9 @@ pub(crate) struct Export {
     /// Who is to load the file. It matters only if fields of hashes expire, which each writes in its own way
     #[arg(long, value_enum, default_value_t)]
     target: Target,
+    /// Take the directory of a member that lacks some scopes, and leave their keys out
+    #[arg(long)]
+    allow_partial: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -105,7 +106,7 @@ impl Export {
         let mut disk = ProgressDisk::new(&self.dir, &mut progress, 0);
         let (keyspaces, changes, copies) = block_on(load_with_scopes(&mut disk, &opener))
             .map_err(|fault| TransferError::data(&self.dir, &fault))?;
-        warn_of_missing_scopes(copies.as_ref());
+        check_scopes(copies.as_ref(), self.allow_partial)?;
         let mut contents = Contents {
             keyspaces,
             target: self.target,

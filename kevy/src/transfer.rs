@@ -57,6 +57,11 @@ pub(crate) enum TransferError {
     /// There is no data directory to read.
     #[error("{} holds no kevy data. A server without the log keeps its data in an RDB file (dump.rdb), which needs no export", .0.display())]
     NoData(PathBuf),
+    /// A member's data directory lacks the keys of the scope with this prefix.
+    #[error(
+        "this member had no complete copy of scope '{0}'. Use `kevy backup` for all scopes, or give --allow-partial for those that it had"
+    )]
+    LacksScope(String),
     /// The output file already exists.
     #[error("{} exists already: choose another file name", .0.display())]
     Exists(PathBuf),
@@ -345,17 +350,24 @@ pub(crate) fn say(words: &str) -> ExitCode {
     }
 }
 
-/// Warns of each scope whose keys a member's directory lacks, wholly or in part.
-pub(crate) fn warn_of_missing_scopes(copies: Option<&Copies>) {
+/// Fails if a member's directory lacks the keys of a scope, wholly or in part. With `allows_partial`, it only warns of each such scope.
+pub(crate) fn check_scopes(
+    copies: Option<&Copies>,
+    allows_partial: bool,
+) -> Result<(), TransferError> {
     for (_, regions) in copies.iter().flat_map(|copies| &copies.0) {
         if regions.only().and_then(Contents::history).is_none() {
             let prefix = regions.stem().to_string();
             let prefix = if prefix.is_empty() { "*" } else { &prefix };
+            if !allows_partial {
+                return Err(TransferError::LacksScope(prefix.into()));
+            }
             eprintln!(
                 "kevy: warning: this member had no complete copy of scope '{prefix}'. Take that scope from its writer's directory"
             );
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]

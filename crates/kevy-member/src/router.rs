@@ -3,8 +3,9 @@
 use kevy_elect::Membership;
 use kevy_elect::scope::{Answer, ScopeIndex, ScopeRole, ScopeTable, Touched, View};
 use kevy_engine::Command;
-use kevy_engine::commands::sort_prefixes;
+use kevy_engine::commands::{is_local_flush, sort_prefixes};
 use kevy_engine::keyspace::ForeignKeys;
+use kevy_proto::command::Kind;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Instant;
@@ -126,7 +127,9 @@ impl Router {
         let other = |text: String| Refusal::Other(ErrorReply::Other(text.into()));
         let mut scopes = touched.scopes.iter().copied();
         Err(match answer {
-            Ok(Answer::Here) => match self.unreadable_by_pattern(view, args) {
+            Ok(Answer::Here) => match (self.unreadable_by_pattern(view, args))
+                .or_else(|| self.spared_by_flush(command, args, &touched))
+            {
                 Some(text) => other(text),
                 None => return Ok(touched),
             },
@@ -153,6 +156,25 @@ impl Router {
         Some(format!(
             "CROSSSCOPE a pattern leads to keys of scope '{}', of which this member has no copy",
             self.table.scope(scope).prefix
+        ))
+    }
+
+    /// The error for a flush that would leave the keys of other writers, unless it asks for that.
+    fn spared_by_flush(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        flushed: &Touched,
+    ) -> Option<String> {
+        if !matches!(command.kind, Kind::FlushAll | Kind::FlushDatabase) || is_local_flush(args) {
+            return None;
+        }
+        let mut scopes = self.table.iter();
+        let (_, spared) = scopes.find(|(scope, _)| !flushed.scopes.contains(scope))?;
+        Some(format!(
+            "CROSSSCOPE this member does not write scope '{}', so it cannot flush all keys; send {} LOCAL to each writer",
+            spared.prefix,
+            command.name.to_ascii_uppercase()
         ))
     }
 

@@ -84,7 +84,7 @@ impl Operator {
         keys.retain(|_| !flushes);
         keys.insert(key.clone().into_bytes());
         let mut requests = vec![request(["SELECT", &DATABASE.to_string()])];
-        requests.extend(flushes.then(|| request(["FLUSHDB"])));
+        requests.extend(flushes.then(|| request(["FLUSHDB", "LOCAL"])));
         let home = self.play.context().options.database().to_string();
         requests.extend([request(["SET", &key, "1"]), request(["SELECT", &home])]);
         let until = simulated_time() + SETTLED_WITHIN;

@@ -286,7 +286,7 @@ impl Worker {
             1 => vec![request(["BLPOP", &format!("{prefix}queue"), "0.5"])],
             2 => vec![request(["DEL", &one, &two])],
             3 | 4 => in_database(&play, first, request(["SET", &one, &value])),
-            5 => in_database(&play, second, request(["FLUSHDB"])),
+            5 => in_database(&play, second, request(["FLUSHDB", "LOCAL"])),
             _ => vec![request(["SWAPDB", first, second])],
         };
         self.ask_writer(scope, odd).await;

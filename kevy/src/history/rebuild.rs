@@ -3,7 +3,7 @@
 use super::Outcome;
 use super::locate::Located;
 use super::time::show;
-use crate::transfer::{Progress, warn_of_missing_scopes};
+use crate::transfer::{Progress, check_scopes};
 use kevy_log::history::{State, restore};
 use kevy_log::{Opener, at_once};
 use kevy_node::replication::is_half_loaded;
@@ -108,12 +108,16 @@ fn ranks_of_scopes(copies: &Copies, later_writes: &[(Shape, Position)]) -> Outco
 
 /// Replays the chosen servers' logs. Each key prefix (scope) is restored from one server only, so the resulting states have disjoint
 /// keys.
-pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec<State>> {
+pub(super) fn rebuild(
+    mut located: Vec<Located>,
+    opener: &Opener,
+    allows_partial: bool,
+) -> Outcome<Vec<State>> {
     if let [only] = &mut located[..]
         && only.source.prefix.is_empty()
     {
         let state = only.restore(Some(opener))?;
-        warn_of_missing_scopes(state.copies());
+        check_scopes(state.copies(), allows_partial)?;
         return Ok(vec![state]);
     }
     let (chosen, mut states) = (choose(&mut located)?, Vec::new());

@@ -52,6 +52,9 @@ pub(crate) struct Restore {
     /// Who is to load the RDB file. It matters only if fields of hashes expire, which each writes in its own way
     #[arg(long, value_enum, default_value_t)]
     target: Target,
+    /// Take the directory of a member that lacks some scopes, and leave their keys out
+    #[arg(long)]
+    allow_partial: bool,
 }
 
 impl Restore {
@@ -118,7 +121,7 @@ impl Restore {
             0,
             opener.now.unix,
         );
-        for mut state in rebuild(located, &opener)? {
+        for mut state in rebuild(located, &opener, self.allow_partial)? {
             retain(&mut state, |entry| {
                 let matches = self.patterns.is_empty()
                     || self

@@ -50,11 +50,54 @@ fn a_flush_hits_only_the_watches_on_its_scopes() {
         assert_eq!(client.run(&format!("WATCH {key}")), Reply::ok());
         (client, key)
     });
-    members.write(A, "FLUSHALL");
+    members.write(A, "FLUSHALL LOCAL");
     await_size(&members, 1);
     for (mut client, key) in clients {
         client.run("MULTI");
         let has_run = client.run("EXEC") == Reply::Array(Vec::new());
         assert_eq!(has_run, key == "bill:eu:1", "{key}");
     }
+}
+
+#[test]
+fn a_flush_that_would_spare_a_scope_is_refused_unless_it_is_local() {
+    let members = start();
+    members.write(members.writer_of("other"), "SET other v");
+    await_size(&members, 4);
+    for member in [A, B, C] {
+        let mut client = members.connect(member);
+        for line in [
+            "FLUSHALL",
+            "FLUSHDB",
+            "FLUSHALL ASYNC",
+            "EVAL return(redis.call('flushdb')) 0",
+        ] {
+            let reply = client.run(line);
+            assert!(
+                reply.error().contains("LOCAL to each writer"),
+                "{line}: {reply:?}"
+            );
+        }
+        client.run("MULTI");
+        client.run("FLUSHALL");
+        assert!(client.run("EXEC").error().starts_with("EXECABORT"));
+    }
+    await_size(&members, 4);
+    for member in [A, B, C] {
+        members.write(member, "FLUSHDB SYNC LOCAL");
+    }
+    await_size(&members, 0);
+}
+
+#[test]
+fn the_writer_of_all_scopes_flushes_them() {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a|b", ""), "");
+    members.write(A, "SET bill:1 v");
+    let primary = members.writer_of("other");
+    members.write(primary, "SET other v");
+    if primary != A {
+        members.write(A, &format!("MOVE-SCOPE bill: a {}", Members::name(primary)));
+    }
+    members.write(primary, "FLUSHALL");
+    await_size(&members, 0);
 }

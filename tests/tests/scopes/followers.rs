@@ -81,8 +81,8 @@ fn members_follow_several_writers_whatever_their_shard_counts() {
         assert_eq!(client.run("DEL bill:1"), writer_is(&members, A));
     }
     assert_eq!(members.connect(C).run("GET bill:1"), writer_is(&members, A));
-    // A flush concerns the scopes that a member writes, on their followers too.
-    members.write(B, "FLUSHALL");
+    // A local flush concerns the scopes that a member writes, on their followers too.
+    members.write(B, "FLUSHALL LOCAL");
     members.await_reply(D, "EXISTS x:1", |reply| *reply == Reply::Integer(0));
     assert_eq!(
         members.connect(B).run("EXISTS bill:1 auth:1"),
@@ -111,7 +111,7 @@ fn a_scope_has_its_prefix_in_every_database() {
     assert_eq!(client.run(&fill), Reply::Integer(20_000));
     assert_eq!(client.run("MOVE bill:large 5"), Reply::Integer(1));
     let mut writer = members.connect(A);
-    for line in ["SWAPDB 0 5", "SELECT 9", "FLUSHDB"] {
+    for line in ["SWAPDB 0 5", "SELECT 9", "FLUSHDB LOCAL"] {
         assert_eq!(writer.run(line), Reply::ok(), "{line}");
     }
     members.start_again(C);

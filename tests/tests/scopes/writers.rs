@@ -407,7 +407,7 @@ fn a_fallback_that_wrote_nothing_steps_aside() {
 
 #[test]
 fn a_fallback_that_has_taken_over_accepts_its_first_write() {
-    for request in ["SET bill:1 v", "FLUSHALL"] {
+    for request in ["SET bill:1 v", "FLUSHALL LOCAL"] {
         let mut members = start(2, "");
         members.kill(A);
         members.await_reply(B, "SCOPE LIST", |reply| {

@@ -7,7 +7,7 @@ macro_rules! keys {
             fn dbsize() -> usize {
                 Call::new("DBSIZE")
             }
-            /// Removes every key.
+            /// Removes every key. A member of a group refuses that unless it writes all scopes; `FLUSHALL LOCAL` empties its own.
             fn flushall() -> () {
                 Call::new("FLUSHALL")
             }

@@ -88,7 +88,7 @@ pub(super) const COMMANDS: &[Command] = &[
         complexity: "O(N) for a server with N keys",
         cost: Cost::Request,
         summary: "Empties every database.",
-        syntax: "[ASYNC | SYNC]",
+        syntax: "[ASYNC | SYNC] [LOCAL]",
         tips: &[Tip::AllShards, Tip::AllSucceeded],
         run: flushall,
         ..in_group("server")
@@ -105,7 +105,7 @@ pub(super) const COMMANDS: &[Command] = &[
         complexity: "O(N) for a database of N keys",
         cost: Cost::Request,
         summary: "Removes all keys of the selected database.",
-        syntax: "[ASYNC | SYNC]",
+        syntax: "[ASYNC | SYNC] [LOCAL]",
         tips: &[Tip::AllShards, Tip::AllSucceeded],
         run: flushdb,
         ..in_group("server")
@@ -332,10 +332,16 @@ fn dbsize(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Validates `[ASYNC|SYNC]`. The two behave alike, since the server or embedded store decides when memory is freed.
+/// Whether a `FLUSHALL` or a `FLUSHDB` asks only for the keys that this server writes.
+pub fn is_local_flush(args: Args<'_>) -> bool {
+    is_option(args, args.len() - 1, "local")
+}
+
+/// Validates `[ASYNC|SYNC] [LOCAL]`. The first two behave alike, since the server or embedded store decides when memory is freed.
 fn check_flush_option(args: Args<'_>) -> Result<(), ErrorReply> {
-    let known = args.len() == 2 && (is_option(args, 1, "async") || is_option(args, 1, "sync"));
-    if args.len() > 1 && !known {
+    let length = args.len() - usize::from(is_local_flush(args));
+    let known = length == 2 && (is_option(args, 1, "async") || is_option(args, 1, "sync"));
+    if length > 1 && !known {
         return Err(ErrorReply::Syntax);
     }
     Ok(())

@@ -32,7 +32,7 @@ mod string;
 pub use generic::copy_database;
 pub(crate) use hash::field_expiry::DeadlineChange;
 pub use index::CommandIndex;
-pub use keys::{NameFilter, SCOPED_EFFECT, scan_count};
+pub use keys::{NameFilter, SCOPED_EFFECT, is_local_flush, scan_count};
 pub(crate) use sort::sort_reach;
 pub use sort::{sort_follows_patterns, sort_prefixes};
 pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};

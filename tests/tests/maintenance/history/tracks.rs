@@ -59,9 +59,22 @@ fn a_backup_covers_scopes_that_no_member_has_together() {
         "a:1 a:2 c:1 other"
     );
 
+    let (directory, file) = (text(members.directory(2)), parent.path().join("part.rdb"));
+    let export = ["export", "--dir", directory];
+    let restore = ["restore", "--from", directory, "--until", "latest"];
+    for command in [&export[..], &restore] {
+        let command = [command, &["--rdb", text(&file)]].concat();
+        let refused = run_kevy(&command, &[]);
+        assert!(refused.stderr.contains("--allow-partial"), "{refused:?}");
+        assert_eq!((refused.code, file.exists()), (Some(1), false));
+        let taken = run_kevy(&[&command[..], &["--allow-partial"]].concat(), &[]);
+        assert_eq!(taken.code, Some(0), "{taken:?}");
+        fs::remove_file(&file).unwrap();
+    }
     let exported = run_kevy(
         &[
             "export",
+            "--allow-partial",
             "--dir",
             text(members.directory(2)),
             "--rdb",
