@@ -28,6 +28,8 @@ pub enum Mutant {
     NoCheckpoint,
     /// A primary shows writes that it gave up on, although no majority has them.
     ShownAbandoned,
+    /// A primary or a scope's writer answers reads without its lease.
+    UnleasedRead,
     /// A member tells clients of the first primary that it has known, whoever follows.
     StaleDiscovery,
     /// A forwarded request whose connection is lost is answered as if it had not been sent.
@@ -167,6 +169,7 @@ impl Mutant {
             Self::SkippedSwap => Mutation::SkippedSwap,
             Self::NoCheckpoint => Mutation::NoCheckpoint,
             Self::ShownAbandoned => Mutation::ShownAbandoned,
+            Self::UnleasedRead => Mutation::UnleasedRead,
             Self::CountedOutsider => Mutation::CountedOutsider,
             Self::CountedReader => Mutation::CountedReader,
             Self::UnconfirmedFrame => Mutation::UnconfirmedFrame,

@@ -77,6 +77,7 @@ fn members_that_mishandle_their_data_are_found(tier: Tier) {
         "forgotten-address",
         "no-checkpoint",
         "shown-abandoned",
+        "unleased-read",
         "fixed-upstream",
         "counted-outsider",
         "forgotten-members",

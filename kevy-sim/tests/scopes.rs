@@ -53,6 +53,11 @@ fn members_that_fail_over_too_late_or_too_soon_are_found() {
 }
 
 #[test]
+fn a_replaced_writer_that_answers_reads_is_found() {
+    mutants::catch(scopes, SEEDS, &[mutants::named("unleased-read")]);
+}
+
+#[test]
 fn forwarding_that_does_wrong_is_found() {
     let mutants = ["refused-unknown", "overtaking-read"].map(mutants::named);
     // Members forward in every eighth seed of the default sweep.

@@ -82,6 +82,7 @@ pub struct Config {
     pub(crate) follow: Option<String>,
     pub(crate) min_replicas_to_write: Option<usize>,
     pub(crate) auto_handback: bool,
+    pub(crate) stale_reads: bool,
 }
 
 impl Default for Config {
@@ -110,6 +111,7 @@ impl Default for Config {
             follow: None,
             min_replicas_to_write: None,
             auto_handback: false,
+            stale_reads: false,
         }
     }
 }

@@ -215,6 +215,9 @@ impl Core {
     /// If the command fails or is refused.
     pub(crate) fn run(&self, command: &'static Command, args: Args<'_>) -> KevyResult<Ran> {
         self.check_use(command.is_write())?;
+        if let Some(member) = &self.member {
+            member.await_lease(self, Some((command, args)));
+        }
         if command.kind == Kind::Query {
             self.build_index_for(command, args);
         }
@@ -341,6 +344,15 @@ impl Core {
         self.log.as_ref().map_or(Ok(()), |log| log.check())
     }
 
+    /// Checks that the store has keys to read.
+    ///
+    /// # Errors
+    /// If it is a replica before its first sync, which would report every key as missing.
+    #[inline]
+    pub(crate) fn check_copy(&self) -> KevyResult<()> {
+        (self.replica.as_ref()).map_or(Ok(()), |replica| replica.check_copy())
+    }
+
     /// Checks that this store may serve the prefixes (scopes) of the command's keys. The caller must hold the keys' locks. A full cluster
     /// member also adds the scopes that the command writes to `writes`.
     ///
@@ -355,6 +367,7 @@ impl Core {
         if let Some(member) = &self.member {
             return member.admit(command, args, self.clock.monotonic(), writes);
         }
+        self.check_copy()?;
         let scopes = self.scopes.as_ref().filter(|_| command.is_write());
         scopes.map_or(Ok(()), |scopes| scopes.check(command, args))
     }

@@ -62,7 +62,7 @@ pub enum KevyError {
         writer: String,
     },
     /// The keys' prefix (scope) is being moved to another member, or currently has no writer with a lease and
-    /// enough followers. Try again later.
+    /// enough followers. A replica also gives this error before its first sync. Try again later.
     #[error("{0}")]
     Unavailable(String),
     /// The write was applied locally, but the store lost its lease or its followers before confirming it. The

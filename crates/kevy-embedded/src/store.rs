@@ -144,6 +144,7 @@ impl Store {
             return self.call(&Call::new("GET").arg(key));
         }
         core.check_use(false)?;
+        core.check_copy()?;
         let owner = core.map.owner_of_key(key).index();
         let mut held = Held::lock(core, owner, std::iter::empty())?;
         let seen = core.admit(&mut held, Access::ReadKey(key));

@@ -56,6 +56,9 @@ impl<'s> Transaction<'s> {
     /// Begins a transaction that locks the shards in `reach`.
     pub(crate) fn begin(core: &'s Core, reach: &Reach) -> KevyResult<Self> {
         core.check_use(false)?;
+        if let Some(member) = &core.member {
+            member.await_lease(core, None);
+        }
         let mut held = core.hold(reach)?;
         let now = held.now;
         for (_, shard) in held.shards() {

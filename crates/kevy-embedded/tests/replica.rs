@@ -1,11 +1,11 @@
 //! Tests of a replica against a fake primary. No read may see part of a transaction.
 
 use bytes::BytesMut;
-use kevy_embedded::{Config, Store};
+use kevy_embedded::{Config, KevyError, Store};
 use kevy_log::SnapshotFrames;
 use kevy_proto::log;
 use kevy_proto::replication::{
-    self, Answer, Epoch, Handshake, History, HistoryId, PeerRequest, SnapshotDigest, Terms,
+    self, Answer, Echo, Epoch, Handshake, History, HistoryId, PeerRequest, SnapshotDigest, Terms,
 };
 use kevy_proto::resp::{Decoded, Decoder, RequestBuffer};
 use std::io::{Read, Write};
@@ -91,6 +91,8 @@ impl Primary {
         let (mut socket, Handshake { from, .. }) = self.accept();
         let mut out = BytesMut::new();
         Answer::Continue(self.terms(from)).encode(&mut out);
+        let last = Some(self.log.len() as u64);
+        Echo { token: 0, last }.encode(&mut out);
         for (offset, entry) in (1..).zip(&self.log).skip(from as usize) {
             replication::push_entry(&mut out, offset, Epoch(0), entry);
         }
@@ -128,8 +130,8 @@ impl Primary {
 
     fn serve_until(&self, store: &Store, expected: &str) {
         let socket = self.stream();
-        await_values(store, expected);
         assert!(store.wait_for_sync(LIMIT));
+        await_values(store, expected);
         close(socket);
     }
 }
@@ -167,6 +169,19 @@ fn a_truncated_entry_is_applied_only_after_it_is_resent_in_full() {
     assert_eq!(store.info().replica.unwrap().applied_offset, 1);
     primary.lost_bytes = 0;
     primary.serve_until(&store, "12 12 - -");
+}
+
+#[test]
+fn reads_fail_until_the_first_sync_has_every_entry_of_the_primary() {
+    let (mut primary, store) = Primary::start();
+    primary.commit(&["SET a 1"]);
+    primary.commit(&["SET b 1"]);
+    primary.lost_bytes = 1;
+    close(primary.stream());
+    assert_eq!(store.info().replica.unwrap().applied_offset, 1);
+    assert!(matches!(store.get(b"b"), Err(KevyError::Unavailable(_))));
+    primary.lost_bytes = 0;
+    primary.serve_until(&store, "1 1 - -");
 }
 
 #[test]

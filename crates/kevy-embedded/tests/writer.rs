@@ -48,6 +48,9 @@ fn digest(store: &Store) -> Vec<u8> {
 }
 
 fn await_same(one: &Store, other: &Store) {
+    await_that("the first sync", || {
+        one.dbsize().and(other.dbsize()).is_ok()
+    });
     await_that("equal keys", || digest(one) == digest(other));
 }
 

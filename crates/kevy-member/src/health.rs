@@ -44,6 +44,7 @@ pub enum Writer {
 
 /// The state of a server apart from its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Server {
     /// It has begun to shut down.
     pub is_stopping: bool,
@@ -51,6 +52,8 @@ pub struct Server {
     pub is_loading: bool,
     /// The search indexes that it had at its start are still being built.
     pub is_indexing: bool,
+    /// It is a member, and hears no majority of its group.
+    pub is_cut_off: bool,
     /// Why it cannot apply the writes of those that it follows, if it cannot.
     pub fault: Option<&'static str>,
     /// The error with which it refuses reads, if it does.
@@ -76,6 +79,8 @@ pub enum Readiness {
     CatchingUp,
     /// See [`Writer::Expected`].
     NoWriter,
+    /// See [`Server::is_cut_off`].
+    NoMajority,
     /// See [`Server::refusal`].
     Refusing(String),
     /// See [`Server::is_indexing`].
@@ -112,6 +117,7 @@ pub fn judge(server: Server, replicas: impl IntoIterator<Item = Replica>) -> Rea
         .or(server.is_loading.then_some(Readiness::Loading))
         .or(server.fault.map(Readiness::Faulty))
         .or_else(|| replicas.into_iter().find_map(Replica::shortfall))
+        .or(server.is_cut_off.then_some(Readiness::NoMajority))
         .or(server
             .refusal
             .filter(|_| can_be_fresh)
@@ -149,6 +155,7 @@ impl Readiness {
             Self::NoCopy => "no-copy",
             Self::CatchingUp => "catching-up",
             Self::NoWriter => "no-writer",
+            Self::NoMajority => "no-majority",
             Self::Refusing(_) => "refusing",
             Self::Indexing => "indexing",
         }
@@ -164,6 +171,7 @@ impl fmt::Display for Readiness {
             Self::NoCopy => "this member has no whole copy of the keys yet",
             Self::CatchingUp => "this server has not caught up since its start",
             Self::NoWriter => "waiting for a primary",
+            Self::NoMajority => "this member hears no majority of its group",
             Self::Refusing(error) => error,
             Self::Indexing => "search indexes are being built",
         })

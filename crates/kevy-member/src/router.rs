@@ -1,11 +1,13 @@
 //! Decides from the scopes of a command's keys whether it may run on this member. A refused command has no effect.
 
+use crate::group::Definitions;
+use crate::is_read;
 use kevy_elect::Membership;
 use kevy_elect::scope::{Answer, ScopeIndex, ScopeRole, ScopeTable, Touched, View};
 use kevy_engine::Command;
 use kevy_engine::commands::{is_local_flush, sort_prefixes};
 use kevy_engine::keyspace::ForeignKeys;
-use kevy_proto::command::Kind;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Instant;
@@ -44,6 +46,12 @@ impl From<Refusal> for ErrorReply {
             Refusal::FirstWrite(_, error) | Refusal::Other(error) => error,
         }
     }
+}
+
+/// The name of the index whose documents a command reads, if it is a search command.
+pub fn searched_index(kind: Kind, args: Args<'_>) -> Option<&[u8]> {
+    let at = if kind == Kind::QueryCursor { 2 } else { 1 };
+    matches!(kind, Kind::Query | Kind::QueryCursor | Kind::DescribeIndex).then(|| args.get(at))?
 }
 
 impl Router {
@@ -148,6 +156,31 @@ impl Router {
                 }
             }
         })
+    }
+
+    /// Whether a read could show keys of a scope for which this member [lacks its lease](View::lacks_lease) at `now`. Of a script, only
+    /// the declared keys count.
+    pub fn reads_unleased(
+        &self,
+        (view, definitions): (&View, &Definitions),
+        command: &Command,
+        args: Args<'_>,
+        now: Instant,
+    ) -> bool {
+        if !is_read(command) || !view.lacks_any_lease(now) {
+            return false;
+        }
+        let is_unleased =
+            |key: &[u8]| (self.table.lookup(key)).is_some_and(|scope| view.lacks_lease(scope, now));
+        if let Some(index) = searched_index(command.kind, args) {
+            return (self.sample_keys(&definitions.prefixes(index))).any(is_unleased);
+        }
+        let mut positions = Vec::new();
+        command.keys.positions(args, &mut positions);
+        let reads_all_keys = positions.is_empty() && !command.flags.contains(Flags::RUNS_SCRIPT);
+        reads_all_keys
+            || positions.iter().any(|at| is_unleased(args.at(*at)))
+            || self.sample_keys(&sort_prefixes(args)).any(is_unleased)
     }
 
     /// The error for a `SORT` whose `BY` or `GET` patterns may match keys that this member lacks, and would treat as missing.

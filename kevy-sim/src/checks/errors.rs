@@ -5,7 +5,7 @@ use crate::swarm::Options;
 use crate::workloads::Workload;
 
 const WITH_DISK: &[&str] = &["LOADING", "MISCONF", "ERR The server is shutting down"];
-const WITH_MEMBERS: &[&str] = &["NOREPLICAS"];
+const WITH_MEMBERS: &[&str] = &["NOREPLICAS", "MASTERDOWN"];
 const WITH_ELECTIONS: &[&str] = &["READONLY"];
 const WITH_STALENESS_BOUND: &[&str] = &["STALE"];
 const WITH_SCOPES: &[&str] = &[

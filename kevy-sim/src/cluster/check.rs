@@ -1,8 +1,8 @@
 //! What clients were told, all together: each key they share, and each group of keys, is one register, and the history is
 //! linearizable over all failovers.
 //!
-//! It holds for what clients were told by a primary. Left out are reads from a member that is not, or not any more, the one that
-//! opened writes last: they may be old by design (`replica_max_staleness_ms` bounds that). A write that was refused was not done;
+//! It holds for what clients were told by a primary. That includes one which the others have replaced without its knowledge. Left
+//! out are reads from followers, which may be old by design (`replica_max_staleness_ms` bounds that). A write that was refused was not done;
 //! one without an answer, or whose primary lost its quorum meanwhile, may have been done at any later time, or never.
 
 use super::clients::is_refusal;

@@ -135,14 +135,14 @@ impl Visitor {
         let operation = play
             .facts
             .invoke(self.number, session, request, simulated_time());
-        let was_primary = play.observer.is_newest(self.node);
+        let was_primary = play.observer.believes_it_leads(self.node);
         let Some(mut replies) = self.ask(requests).await else {
             return self.look_around().await;
         };
         let refused = replies.iter().any(|reply| matches!(reply, Reply::Error(_)));
         let reply = replies.pop().unwrap_or(Reply::Null);
-        // A read of a member that was not primary yet, or is no more, may be old, and says so to nobody.
-        let may_be_old = is_read && !(was_primary && play.observer.is_newest(self.node));
+        // A follower's read may be old. That of a primary may not, even if the others have replaced it.
+        let may_be_old = is_read && !(was_primary && play.observer.believes_it_leads(self.node));
         if refused {
             // Of a transaction, the last word is EXEC's: it was aborted, or its outcome is open.
             let was_aborted = is_transaction

@@ -82,11 +82,14 @@ impl Observer {
         Some((*epoch, *member))
     }
 
+    /// Whether this member is the primary as far as it knows.
+    pub(super) fn believes_it_leads(&self, member: usize) -> bool {
+        matches!(self.role(member), Role::Primary | Role::Fenced)
+    }
+
     /// Whether this member opened writes last, and is primary still as far as it knows.
     pub(super) fn is_newest(&self, member: usize) -> bool {
-        let role = self.seen.borrow().roles[member];
-        matches!(role, Role::Primary | Role::Fenced)
-            && self.newest().is_some_and(|(_, newest)| newest == member)
+        self.believes_it_leads(member) && self.newest().is_some_and(|(_, newest)| newest == member)
     }
 
     /// Who is primary of the newest epoch, if it says that it has a lease.

@@ -23,7 +23,7 @@ pub(super) const GROUP: [&str; 4] = ["g1", "g2", "g3", "g4"];
 /// The databases that are flushed and swapped.
 pub(super) const DATABASES: [&str; 2] = ["11", "12"];
 /// What a write may be refused with. Nothing of it was done then, but for the last, where nobody knows.
-const REFUSALS: [&str; 10] = [
+const REFUSALS: [&str; 11] = [
     "MISDIRECTED writer is ",
     "QUIESCED migrating to ",
     "CROSSSCOPE ",
@@ -33,6 +33,7 @@ const REFUSALS: [&str; 10] = [
     "MISCONF ",
     "OOM ",
     "READONLY ",
+    "MASTERDOWN ",
     FENCED,
 ];
 const FENCED: &str = "NOREPLICAS ";
@@ -241,7 +242,16 @@ impl Worker {
         let keys = GROUP.map(|part| format!("{prefix}{part}"));
         let pairs = keys.iter().flat_map(|key| [key.as_str(), &value]);
         let write = request(["MSET"].into_iter().chain(pairs));
-        self.ask_writer(scope, vec![write]).await;
+        let register = request(["SET", &format!("scope{scope}"), &value]);
+        let operation = play.reads.invoke(self.visitor.number, register);
+        let replies = self.ask_writer(scope, vec![write]).await;
+        let is_open = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(FENCED.as_bytes()));
+        if let Some(reply) = replies
+            .and_then(|mut all| all.pop())
+            .filter(|reply| !is_open(reply))
+        {
+            play.reads.complete(operation, reply);
+        }
     }
 
     /// A member that answers a read shows a group whole, or nothing of it.
@@ -252,11 +262,17 @@ impl Worker {
         let prefix = &play.prefixes[scope];
         let keys = GROUP.map(|part| format!("{prefix}{part}"));
         let read = request(["MGET"].into_iter().chain(keys.iter().map(String::as_str)));
+        let register = request(["GET", &format!("scope{scope}")]);
+        let operation = play.reads.invoke(self.visitor.number, register);
+        let tenure = play.reads.tenure(node, scope);
         let replies = self.visitor.ask(vec![read]).await;
         let values = replies.as_ref().and_then(|replies| elements(&replies[0]));
         let Some(values) = values else {
             return;
         };
+        if tenure.is_some() && tenure == play.reads.tenure(node, scope) {
+            play.reads.complete(operation, values[0].clone());
+        }
         let there = values.iter().filter(|value| **value != Reply::Null);
         let there: Vec<_> = there.collect();
         let is_same = there.iter().all(|value| *value == there[0]);

@@ -16,6 +16,7 @@ mod in_sync;
 mod mutants;
 mod observer;
 mod options;
+mod reads;
 mod renames;
 mod rescue;
 mod takeovers;
@@ -60,6 +61,7 @@ pub(crate) const OTHER_KEYS: &str = "other:";
 pub(crate) struct Play {
     shared: Shared,
     observer: Observer,
+    reads: reads::Reads,
     table: ScopeTable,
     /// What the keys of each scope begin with, in the order of the table.
     prefixes: Vec<String>,
@@ -129,6 +131,7 @@ impl Scene for Play {
             prefixes: prefixes.collect(),
             observer: Observer::new(table.clone(), members, &shared.context.marks),
             table,
+            reads: reads::Reads::default(),
             disks: RefCell::default(),
             ledgers: RefCell::default(),
             salvaged: RefCell::default(),
@@ -193,6 +196,9 @@ impl Scene for Play {
 
     fn see_event(&self, name: &str, event: NodeEvent<'_>) {
         self.observer.see_event(name, event);
+        if let (NodeEvent::View(shard, view), Some(member)) = (event, members::number_of(name)) {
+            self.reads.see_view(member, shard, &self.table, view);
+        }
     }
 
     async fn work(self: Rc<Self>, number: u32) {
@@ -231,6 +237,14 @@ impl Scene for Play {
         audit::audit(self, self.options().clients + 2).await
     }
 
+    fn check_history(&self) -> Result<(), Violation> {
+        let options = self.options();
+        if (0..options.members).all(|member| options.awaits_syncs(member)) {
+            self.reads.check()?;
+        }
+        Ok(())
+    }
+
     fn is_writable(&self) -> bool {
         (0..self.prefixes.len()).all(|scope| self.observer.writer(scope).is_some())
     }
@@ -253,6 +267,7 @@ impl Scene for Play {
     fn lost(&self, _: Duration, member: usize, loss: Loss) {
         let has_copy = |other, scope| self.copy_of(other, scope).is_some();
         self.observer.lost(member, loss, has_copy);
+        self.reads.end();
     }
 
     fn has_standby(&self, scope: usize, writer: usize) -> bool {
@@ -270,6 +285,7 @@ impl Scene for Play {
     }
 
     fn crashed(&self, _: Duration, member: usize, _: bool) {
+        self.reads.crashed(member);
         self.observer.crashed(member);
     }
 

@@ -158,7 +158,7 @@ fn a_primary_without_a_majority_is_fenced_and_converges_when_it_is_back() {
         *reply == Reply::Error(expected.into())
     });
     let mut client = members.connect(primary);
-    assert_eq!(client.run("GET a"), Reply::bulk("1"), "reads go on");
+    assert!(client.run("GET a").error().starts_with("MASTERDOWN"));
     let blocked = client.run("BLPOP list 0");
     assert_eq!(blocked.error(), expected);
     let queued = client.run("MULTI");

@@ -5,3 +5,4 @@ mod defaults;
 mod failover;
 mod handover;
 mod peer_ports;
+mod reads;

@@ -169,7 +169,10 @@ fn an_embedded_writer_votes_and_is_fenced_without_a_majority() {
         fenced.map(|error| error.to_string()).as_deref(),
         Some("NOREPLICAS primary lost quorum; writes fenced")
     );
-    assert_eq!(store.get(b"bill:1").expect("it reads"), Some(b"v".to_vec()));
+    for read in [store.get(b"bill:1"), store.atomic(|tx| tx.get(b"bill:1"))] {
+        let error = read.expect_err("another member may have taken over");
+        assert!(error.to_string().starts_with("MASTERDOWN"), "{error}");
+    }
 }
 
 #[test]
@@ -198,4 +201,22 @@ fn a_scope_moves_to_an_embedded_store_and_back() {
         .move_scope("bill:", "c")
         .expect_err("it is not the writer");
     assert_eq!(refused.to_string(), "ERR the scope's writer is 'b'");
+}
+
+#[test]
+fn a_store_that_accepts_stale_reads_reads_its_scope_without_a_lease() {
+    let mut members = servers(SCOPES, "");
+    let store =
+        Store::open(config(&members.table(A), SCOPES).with_stale_reads()).expect("it opens");
+    assert!(
+        store
+            .wait_for_scope(b"bill:", LIMIT)
+            .expect("it is a member")
+    );
+    store.set(b"bill:1", b"v").expect("it writes");
+    members.kill(B);
+    members.kill(C);
+    let is_fenced = || matches!(store.del(&[b"bill:none"]), Err(KevyError::Unavailable(_)));
+    assert!(process::poll(|| is_fenced().then_some(())).is_some());
+    assert_eq!(store.get(b"bill:1").expect("it reads"), Some(b"v".to_vec()));
 }

@@ -139,6 +139,7 @@ fn a_directory_belongs_to_a_server_or_to_a_store() {
 
 /// Waits until the store holds what the primary holds, which nobody writes to any more.
 fn await_same(primary: &Node, store: &Store) {
+    assert!(process::poll(|| store.dbsize().ok()).is_some());
     let mut connection = primary.connect();
     let same = process::poll(|| (digest_of(&mut connection) == digest(store)).then_some(()));
     assert!(same.is_some(), "{:?}", store.info().replica);
@@ -267,6 +268,7 @@ fn a_store_shows_transactions_whole_across_full_syncs_and_crashes() {
             .with_replica_upstream(&format!("127.0.0.1:{}", primary.port_base()))
             .with_replica_reconnect(Duration::from_millis(20), Duration::from_millis(200));
         let store = Store::open(config).unwrap();
+        assert!(store.wait_for_sync(process::LIMIT));
         std::thread::scope(|scope| {
             let writing = scope.spawn(|| {
                 for life in 0..4 {
@@ -309,6 +311,7 @@ fn a_store_shows_what_it_has_acknowledged() {
 fn a_store_hides_what_has_expired_on_its_primary() {
     let primary = Node::primary(2, "");
     let store = Store::open_replica(&format!("127.0.0.1:{}", primary.port_base())).unwrap();
+    assert!(store.wait_for_sync(process::LIMIT));
     contents::run(&mut primary.connect(), "DEBUG SET-ACTIVE-EXPIRE 0");
     contents::run(&mut primary.connect(), "SET k v PX 1");
     contents::run(&mut primary.connect(), "SET after v");
@@ -332,5 +335,11 @@ fn what_cannot_be_followed_is_told() {
     assert!(!store.wait_for_sync(Duration::ZERO));
     let told = process::poll(|| store.info().replica?.last_error);
     assert!(told.is_some_and(|text| text.contains("refused")));
-    assert_eq!(store.get(b"k").unwrap(), None);
+    for read in [
+        store.get(b"k").map(drop),
+        store.mget(&[b"k"]).map(drop),
+        store.atomic(|tx| tx.get(b"k")).map(drop),
+    ] {
+        assert!(matches!(read, Err(KevyError::Unavailable(_))), "{read:?}");
+    }
 }

@@ -44,7 +44,7 @@ pub(crate) fn redirect(reply: &Reply, from: &Address) -> Option<Redirect> {
         "QUIESCED" => Some(Redirect::Quiesced),
         "TRYAGAIN" | "LOADING" => Some(Redirect::Later),
         "CLUSTERDOWN" => Some(Redirect::Down),
-        "READONLY" => Some(Redirect::Deposed),
+        "READONLY" | "MASTERDOWN" => Some(Redirect::Deposed),
         "NOREPLICAS" if is_fenced(reply) => Some(Redirect::Deposed),
         _ => None,
     }

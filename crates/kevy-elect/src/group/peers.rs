@@ -122,6 +122,11 @@ impl Peers {
         self.all[index].liveness.is_down()
     }
 
+    /// Whether this member and those that are not down make a majority.
+    pub fn hears_majority(&self) -> bool {
+        (self.quorum).is_met(self.others().filter(|index| !self.is_down(*index)))
+    }
+
     /// Whether a member has said that its disk is failing.
     pub fn is_unhealthy(&self, index: usize) -> bool {
         if index == self.own() {

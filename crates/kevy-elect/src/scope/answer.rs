@@ -88,7 +88,7 @@ impl View {
         }
     }
 
-    /// The response to a read of a scope. Any member with a complete copy serves it, even without a lease.
+    /// The response to a read of a scope. Any member with a complete copy can serve it, but see [`View::lacks_lease`].
     #[inline]
     pub fn answer_read(&self, scope: ScopeIndex) -> Answer {
         let scope_view = self.scope_views[scope.index()];
@@ -98,6 +98,41 @@ impl View {
             ScopeRole::Moving(node) => Answer::Quiesced(node),
             ScopeRole::Open | ScopeRole::FirstWrite | ScopeRole::Fenced => Answer::Fenced,
         }
+    }
+
+    /// Whether this member takes itself for a scope's writer, but cannot vouch at `now` that its copy has every acknowledged write.
+    pub fn lacks_lease(&self, scope: ScopeIndex, now: Instant) -> bool {
+        self.is_writer(scope) && !self.is_current(scope, now)
+    }
+
+    /// Whether [`View::lacks_lease`] holds for any scope.
+    pub fn lacks_any_lease(&self, now: Instant) -> bool {
+        self.scopes().any(|scope| self.lacks_lease(scope, now))
+    }
+
+    /// Whether this member lacks a lease, and has none for any other scope either.
+    pub fn lacks_all_leases(&self, now: Instant) -> bool {
+        self.lacks_any_lease(now) && !self.scopes().any(|scope| self.is_current(scope, now))
+    }
+
+    /// Whether this member has a copy of the scope and takes itself for its writer.
+    pub fn is_writer(&self, scope: ScopeIndex) -> bool {
+        let scope_view = &self.scope_views[scope.index()];
+        scope_view.has_keys && scope_view.holder == self.own
+    }
+
+    fn is_current(&self, scope: ScopeIndex, now: Instant) -> bool {
+        // The winner of an election has its lease before it has fetched the writes of the last writer.
+        let has_all_writes = match self.scope_role(scope) {
+            ScopeRole::Open | ScopeRole::FirstWrite => true,
+            ScopeRole::Moving(to) => to != self.own,
+            ScopeRole::Elsewhere(_) | ScopeRole::Fenced => false,
+        };
+        has_all_writes && self.may_acknowledge(scope, now)
+    }
+
+    fn scopes(&self) -> impl Iterator<Item = ScopeIndex> {
+        (0..self.scope_views.len() as u16).map(ScopeIndex)
     }
 
     /// The other member that writes all of these scopes, if there is one. This is the actual writer, whereas `-MISDIRECTED` may name the
@@ -310,6 +345,25 @@ mod tests {
         assert_eq!(view.answer_read(ScopeIndex(2)), here);
         view.scope_views[3].has_keys = false;
         assert_eq!(view.answer_read(ScopeIndex(3)), Answer::Quiesced(id("b")));
+    }
+
+    #[test]
+    fn a_writer_vouches_for_its_copy_only_under_a_lease_and_once_it_has_caught_up() {
+        let mut view = view();
+        let lacking = |view: &View, now| -> Vec<_> {
+            (0..6)
+                .filter(|scope| view.lacks_lease(ScopeIndex(*scope), at(now)))
+                .collect()
+        };
+        assert_eq!(
+            (lacking(&view, 9), lacking(&view, 10)),
+            (vec![], vec![0, 1, 3])
+        );
+        view.scope_views[0].scope_role = ScopeRole::Moving(id("a"));
+        assert_eq!(lacking(&view, 9), [0]);
+        assert!(!view.lacks_all_leases(at(9)) && view.lacks_all_leases(at(10)));
+        view.scope_views[0].holder = id("b");
+        assert_eq!(lacking(&view, 10), [1, 3]);
     }
 
     /// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.

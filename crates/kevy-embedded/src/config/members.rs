@@ -111,6 +111,14 @@ impl Config {
         self
     }
 
+    /// Lets a full member read the scopes that it writes while it has no lease, as `READONLY` does on a server. Another member may have
+    /// taken over and changed those keys. By default such reads fail with [`KevyError::Unavailable`].
+    #[must_use]
+    pub fn with_stale_reads(mut self) -> Self {
+        self.stale_reads = true;
+        self
+    }
+
     /// Returns an error if a setting is used that applies only to a full cluster member.
     pub(crate) fn check_without_member(&self) -> KevyResult<()> {
         let given = [
@@ -122,6 +130,7 @@ impl Config {
                 "with_min_replicas_to_write",
             ),
             (self.auto_handback, "with_auto_handback"),
+            (self.stale_reads, "with_stale_reads"),
         ];
         match given.iter().find(|(is_given, _)| *is_given) {
             Some((_, name)) => Err(KevyError::InvalidInput(format!(

@@ -216,7 +216,7 @@ impl Host {
             Action::Connect(id, address) => self.add(machine, id, connect(&address), true),
             Action::Close(id) => _ = self.links.remove(&id),
             Action::Publish(view) => {
-                member.publish(view);
+                member.publish(view, core.clock.monotonic());
                 member.notify();
                 core.waiters.wake();
             }

@@ -21,7 +21,7 @@ use kevy_elect::scope::{Duties, Handback, Mutation, ScopeIndex, Timing, View};
 use kevy_engine::Command;
 use kevy_log::fs::FileDisk;
 use kevy_member::group::{Changed, Definitions, Feeds, Member as Machine, Recovered};
-use kevy_member::{MemberConfig, Policy, Refusal, Router, read_scopes};
+use kevy_member::{Lapse, MemberConfig, Policy, Refusal, Router, read_scopes};
 use kevy_proto::domain::Note;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
@@ -40,6 +40,7 @@ pub(crate) struct Member {
     pub(crate) router: Arc<Router>,
     feeds: Arc<Feeds>,
     policy: Policy,
+    accepts_stale_reads: bool,
     machine: Mutex<Machine>,
     view_state: RwLock<ViewState>,
     requests: Mutex<Requests>,
@@ -55,6 +56,7 @@ pub(crate) struct Member {
 #[derive(Debug)]
 struct ViewState {
     view: Option<View>,
+    lapse: Lapse,
     /// For each key prefix (scope), a counter that grows whenever this store is found not to hold its lease. If it changes during a write,
     /// the write is not confirmed.
     losses: Vec<u64>,
@@ -140,6 +142,7 @@ impl Member {
             machine: Mutex::new(machine),
             view_state: RwLock::new(ViewState {
                 view: None,
+                lapse: Lapse::default(),
                 losses: vec![0; router.table().len()],
             }),
             requests: Mutex::default(),
@@ -150,6 +153,7 @@ impl Member {
             router,
             feeds,
             policy,
+            accepts_stale_reads: config.stale_reads,
         })
     }
 
@@ -182,7 +186,7 @@ impl Member {
         self.changed.notify_all();
     }
 
-    fn publish(&self, view: View) {
+    fn publish(&self, view: View, now: Instant) {
         let mut view_state = self
             .view_state
             .write()
@@ -190,6 +194,7 @@ impl Member {
         for (scope, _) in self.router.table().iter() {
             view_state.losses[scope.index()] += u64::from(!view.is_leased(scope));
         }
+        view_state.lapse.note(view.lacks_any_lease(now), now);
         view_state.view = Some(view);
     }
 
@@ -227,6 +232,11 @@ impl Member {
                 return Err(self.error_of(refusal));
             }
         };
+        if self.reads_unleased(view, Some((command, args)), now) {
+            return Err(unavailable(
+                "MASTERDOWN this store has lost its lease, so its keys may be stale. Try again later, or see with_stale_reads",
+            ));
+        }
         for scope in touched.scopes.into_iter().filter(|_| command.is_write()) {
             let wanted = self.policy.least_followers();
             if wanted > 0 && self.feeds.good_followers(scope) < wanted {
@@ -237,6 +247,36 @@ impl Member {
             }
         }
         Ok(())
+    }
+
+    /// Whether `call` reads keys for which this store lacks its lease. `None` stands for a transaction, which may read any.
+    fn reads_unleased(
+        &self,
+        view: &View,
+        call: Option<(&Command, Args<'_>)>,
+        now: Instant,
+    ) -> bool {
+        !self.accepts_stale_reads
+            && call.map_or_else(
+                || view.lacks_any_lease(now),
+                |(command, args)| {
+                    (self.router).reads_unleased((view, self.definitions()), command, args, now)
+                },
+            )
+    }
+
+    /// Delays a read or a transaction during a brief lapse of the lease. The caller must hold no shard, since the member's thread may
+    /// need one to renew the lease.
+    pub(crate) fn await_lease(&self, core: &Core, call: Option<(&Command, Args<'_>)>) {
+        let wait_left = || {
+            self.look(|ViewState { view, lapse, .. }| {
+                let now = core.clock.monotonic();
+                (self.reads_unleased(view.as_ref()?, call, now)).then(|| lapse.wait_left(now))
+            })
+        };
+        if let Some(left) = wait_left() {
+            drop(self.wait_until(core, left, |_| wait_left().is_none()));
+        }
     }
 
     /// Refuses a query of a search index over `prefixes` if this store lacks some of its documents.
@@ -310,7 +350,7 @@ impl Member {
     /// prefixes throughout.
     pub(crate) fn confirm(&self, core: &Core, writes: &Writes) -> KevyResult<()> {
         let is_leased = || {
-            self.look(|ViewState { view, losses }| {
+            self.look(|ViewState { view, losses, .. }| {
                 let now = core.clock.monotonic();
                 writes.0.iter().all(|(scope, before)| {
                     let holds = view

@@ -9,6 +9,7 @@ use kevy_proto::replication::Capabilities;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::{Incoming, LinkId, Position, RateLimit, Sink, SinkEffect, SinkReport};
+use std::sync::atomic::Ordering;
 
 pub(super) struct Follower<'a> {
     replica: &'a Replica,
@@ -43,6 +44,8 @@ impl<'a> Follower<'a> {
             databases: true,
             blocks: true,
             derive: true,
+            // The first echo tells at once how far the first sync has to go, and reads fail until then.
+            echoes: true,
             ..Capabilities::default()
         };
         sink.set_capabilities(capabilities);
@@ -178,6 +181,9 @@ impl<'a> Follower<'a> {
         let is_fresh = |age| age <= now.saturating_since(self.since);
         self.has_caught_up |= self.sink.staleness(now).is_some_and(is_fresh);
         let has_caught_up = self.has_caught_up && status.up && self.is_following();
+        if self.has_caught_up {
+            self.replica.has_copy.store(true, Ordering::Release);
+        }
         let state = &mut *lock(&self.replica.state);
         if std::mem::replace(&mut state.has_caught_up, has_caught_up) != has_caught_up {
             self.replica.changed.notify_all();

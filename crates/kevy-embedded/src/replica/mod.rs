@@ -12,6 +12,7 @@ use crate::{KevyError, KevyResult};
 use kevy_proto::replication::Address;
 use kevy_replicate::SinkConfig;
 use mio::{Poll, Waker};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(crate) struct Replica {
     members: Vec<Address>,
     sink_config: SinkConfig,
     state: Mutex<State>,
+    /// Whether the replica has caught up at least once. Reads check this without a lock.
+    has_copy: AtomicBool,
     /// Signalled when `has_caught_up` changes, or the replica is told to stop.
     changed: Condvar,
 }
@@ -116,6 +119,7 @@ impl Replica {
                 ..SinkConfig::new(&id)
             },
             state: Mutex::default(),
+            has_copy: AtomicBool::new(false),
             changed: Condvar::new(),
         })
     }
@@ -147,6 +151,17 @@ impl Replica {
         let waited = self.changed.wait_timeout_while(state, timeout, is_behind);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.has_caught_up
+    }
+
+    /// Refuses reads before the first sync.
+    pub(crate) fn check_copy(&self) -> KevyResult<()> {
+        if self.has_copy.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        Err(KevyError::Unavailable(format!(
+            "LOADING this replica has not synced with {}:{} yet. Call wait_for_sync first; info().replica has the last error",
+            self.host, self.port
+        )))
     }
 
     pub(crate) fn info(&self) -> ReplicaInfo {

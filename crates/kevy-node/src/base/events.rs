@@ -2,6 +2,7 @@
 
 use kevy_elect::scope::ScopeIndex;
 use kevy_proto::election::NodeId;
+use kevy_proto::ids::ShardId;
 use kevy_replicate::{SinkEffect, SourceEvent};
 
 /// Something that happened inside a shard and that clients cannot see.
@@ -15,6 +16,8 @@ pub enum NodeEvent<'a> {
     Source(&'a SourceEvent),
     /// An action that the replica's side of a replication stream has requested, before it is carried out.
     Sink(&'a SinkEffect),
+    /// This shard has adopted a new view of who writes each scope.
+    View(ShardId, &'a kevy_elect::scope::View),
     /// This member began to move the scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
     /// Any other event of a member with scopes.

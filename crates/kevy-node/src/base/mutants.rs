@@ -28,6 +28,8 @@ pub enum Mutation {
     NoCheckpoint,
     /// A primary lets clients read writes that timed out waiting for replicas, although no majority has them.
     ShownAbandoned,
+    /// A primary or a scope's writer answers reads without its lease.
+    UnleasedRead,
     /// A member keeps reporting its first primary to clients after a failover.
     StaleDiscovery,
     /// A forwarded request whose connection is lost is answered as if it had not been sent.

@@ -30,6 +30,10 @@ impl Elector {
         replica
     }
 
+    pub(crate) fn hears_majority(&self) -> bool {
+        self.members().hears_majority()
+    }
+
     /// Sets whether the other members are told that this one is ready for clients.
     pub(crate) fn set_ready(&mut self, is_ready: bool) {
         if std::mem::replace(&mut self.discovery.own_mut().is_unready, !is_ready) == is_ready {

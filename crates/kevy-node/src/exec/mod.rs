@@ -62,6 +62,7 @@ pub(crate) struct Exec {
     batches: batch::Batches,
     barrier: admit::barrier::Barrier,
     verdict: admit::readiness::Verdict,
+    leased_reads: admit::leased_reads::LeasedReads,
     renames: run::renames::Renames,
     dry_runs: crate::scripting::SideVm,
     /// When the step of a job is tried again, after a slow command has held its store.

@@ -116,8 +116,6 @@ pub(crate) struct GroupView {
     primary: Option<usize>,
     /// The last primary that this process has seen.
     last_primary: Option<usize>,
-    /// This member has been the primary in this run.
-    has_led: bool,
     /// Until when clients that ask for the primary wait for a new one.
     awaits_successor_until: Option<Instant>,
 }
@@ -149,11 +147,6 @@ impl GroupView {
     /// Whether [`GroupView::master`] is about to be replaced, so that a client which was sent there would find a replica.
     pub(crate) fn awaits_successor(&self, now: Instant) -> bool {
         self.awaits_successor_until.is_some_and(|until| now < until)
-    }
-
-    /// Whether cluster clients may still take this member for the primary.
-    pub(crate) fn has_led(&self) -> bool {
-        self.has_led
     }
 
     /// The master to name in replies, which always need one. As in Redis, a failed one stays until
@@ -211,7 +204,6 @@ impl Group {
             epoch: 0,
             primary: None,
             last_primary: None,
-            has_led: false,
             awaits_successor_until: None,
         };
         let group = Self {
@@ -294,7 +286,6 @@ impl Group {
             epoch: status.primary.map_or(before.epoch, |_| status.epoch),
             primary: status.primary,
             last_primary: status.primary.or(before.last_primary),
-            has_led: before.has_led || status.primary == Some(before.own),
         }
     }
 }

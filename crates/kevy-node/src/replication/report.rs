@@ -55,6 +55,17 @@ pub enum ReportedRole {
 }
 
 impl ReportedRole {
+    /// A replica that has no link yet.
+    fn unlinked(env: &Env, upstream: Option<Upstream>, is_shown: bool) -> Self {
+        let now = env.now().monotonic;
+        Self::Replica {
+            upstream,
+            link: Sink::new(sink_config(env), None, Rng::from_seed(0), now).status(now),
+            staleness: None,
+            is_shown,
+        }
+    }
+
     /// The primary's host and client port, or its replication port while the client port is unknown.
     pub(crate) fn primary(&self) -> Option<(String, u16)> {
         match self {
@@ -142,18 +153,22 @@ impl ReplicationReport {
         if !env.starts_as_replica() {
             return Self::default();
         }
-        let now = env.now().monotonic;
         let upstream = env.settings().replication.upstream.as_deref();
-        let role = ReportedRole::Replica {
-            upstream: upstream
-                .and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text))),
-            link: Sink::new(sink_config(env), None, Rng::from_seed(0), now).status(now),
-            staleness: None,
-            is_shown: is_readable,
-        };
+        let upstream =
+            upstream.and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text)));
         Self {
-            standing: role,
+            standing: ReportedRole::unlinked(env, upstream, is_readable),
             ..Self::default()
+        }
+    }
+
+    /// Makes a primary appear as a replica without a link, as one that has lost its lease must.
+    pub(crate) fn hide_primary(&mut self, env: &Env) {
+        if matches!(self.standing, ReportedRole::Primary) {
+            self.standing = ReportedRole::unlinked(env, None, false);
+            if let ReportedRole::Replica { link, .. } = &mut self.standing {
+                link.offset = self.offset;
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Messages between shards about scopes, and their handling.
 
 use super::{Context, Control, Event, Scoping};
+use crate::base::events::NodeEvent;
 use kevy_elect::scope::{ScopeIndex, View};
 use kevy_member::Durability;
 use kevy_proto::ids::ShardId;
@@ -51,6 +52,7 @@ impl Scoping {
             }
             (ScopeMessage::View(mut view), _) => {
                 view.extend_leases(|end| cx.env.lease_end(end));
+                cx.env.emit(NodeEvent::View(cx.env.id(), &view));
                 self.take_view(view, cx.env.now().monotonic);
             }
             (ScopeMessage::Mark(number), _) => {

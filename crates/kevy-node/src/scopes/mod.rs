@@ -28,7 +28,7 @@ use crate::durability::OldestViews;
 use crate::store::Stores;
 use kevy_elect::scope::{Exit, ScopeIndex, ScopeRole, Touched, View};
 use kevy_engine::Command;
-use kevy_member::group::Recovered;
+use kevy_member::group::{Definitions, Recovered};
 use kevy_member::{Durability, Refusal, Router};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -89,6 +89,8 @@ pub(crate) struct Scoping {
     view: Option<View>,
     /// Whether `view` lets this member answer reads of every scope, so that a read needs no lookup.
     reads_all: bool,
+    /// [`View::lacks_any_lease`] at the last reading of the clock.
+    lacks_lease: bool,
     /// For each scope, whether this member is its last known writer. Writes to such a scope are acknowledged only while its lease lasts.
     held: Vec<bool>,
     /// The version of the scope assignment in `view`. All shards get the same versions in the same order.
@@ -122,6 +124,7 @@ impl Scoping {
             router,
             view: None,
             reads_all: false,
+            lacks_lease: false,
             view_number: 0,
             oldest_valid_views: OldestViews::default(),
             flushing: Vec::new(),
@@ -278,10 +281,34 @@ impl Scoping {
     }
 
     #[inline]
-    pub(crate) fn extend_leases(&mut self, extend: impl FnMut(Instant) -> Instant) {
+    pub(crate) fn extend_leases(&mut self, now: Instant, extend: impl FnMut(Instant) -> Instant) {
         if let Some(view) = &mut self.view {
             view.extend_leases(extend);
+            self.lacks_lease = view.lacks_any_lease(now);
         }
+    }
+
+    /// Whether this member takes itself for the writer of a scope for which it has no lease.
+    #[inline]
+    pub(crate) fn lacks_lease(&self) -> bool {
+        self.lacks_lease
+    }
+
+    pub(crate) fn lacks_all_leases(&self, now: Instant) -> bool {
+        (self.view.as_ref()).is_some_and(|view| view.lacks_all_leases(now))
+    }
+
+    /// Whether a read could show keys of a scope for which this member lacks its lease.
+    pub(crate) fn reads_unleased(
+        &self,
+        definitions: &Definitions,
+        command: &Command,
+        args: Args<'_>,
+        now: Instant,
+    ) -> bool {
+        (self.view.as_ref()).is_some_and(|view| {
+            (self.router).reads_unleased((view, definitions), command, args, now)
+        })
     }
 
     pub(crate) fn control(&self) -> Option<&Control> {
@@ -402,6 +429,7 @@ impl Scoping {
         }
         let is_readable = |(scope, _)| view.answer_read(scope) == kevy_elect::scope::Answer::Here;
         self.reads_all = self.router.table().iter().all(is_readable);
+        self.lacks_lease = view.lacks_any_lease(now);
         self.view = Some(view);
         self.events.push(Event::ViewChanged);
 

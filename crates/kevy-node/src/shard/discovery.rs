@@ -90,6 +90,7 @@ impl Shard {
     /// Sentinel clients, stay open.
     pub(super) fn end_sessions(&mut self) {
         self.with_scopes(|scoping, _| scoping.note_disconnect());
+        self.forget_clients_of_primary();
         for slot in self.clients.slots() {
             let is_spared = |session: &Session| {
                 let last = self

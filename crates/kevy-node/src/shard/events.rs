@@ -289,9 +289,7 @@ impl Shard {
                 self.durability.look_again();
                 self.retry_stalled_soon();
             }
-            Event::Closed => self
-                .clients
-                .unblock_writers(&mut self.env, &mut self.metrics),
+            Event::Closed => self.stop_promising_changes(self.lacks_lease()),
             Event::Superseded(scopes) => self.give_up_on_scopes(&scopes),
             Event::Exit(exit) => self.leave_scopes(exit),
             Event::ExtendTable => self.extend_table(),

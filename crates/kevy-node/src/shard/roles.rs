@@ -327,8 +327,7 @@ impl Shard {
     /// Unblocks the clients that wait for keys. If the role is lost `for_good`, writes that wait
     /// for replicas are abandoned too.
     fn take_deposition(&mut self, for_good: bool) {
-        self.clients
-            .unblock_writers(&mut self.env, &mut self.metrics);
+        self.stop_promising_changes(true);
         if for_good {
             self.with_replication(|replication, cx| replication.hold_for_successor(cx.env));
             self.take_lease(None);
@@ -336,6 +335,17 @@ impl Shard {
             for slot in self.durability.unacknowledged_clients(&self.clients) {
                 self.close(slot);
             }
+        }
+    }
+
+    /// Unblocks the clients that wait for keys, which may now change elsewhere. If this member `may_miss` those changes, the clients that
+    /// cache keys must drop them too.
+    pub(super) fn stop_promising_changes(&mut self, may_miss: bool) {
+        self.clients
+            .unblock_writers(&mut self.env, &mut self.metrics);
+        if may_miss && self.env.id() == ShardId(0) {
+            self.clients.invalidate_all_caches(&self.env);
+            self.flush_mail();
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The primary reports its last offset, and the replica was up to date at the time of that report once it has applied the offset. A report
 //! can wait in the network for long, so the replica dates it by the moment at which it asked for it. That needs no agreement between the
-//! clocks. An embedded replica has no bound on staleness and sends no requests, so it dates heartbeats by their arrival.
+//! clocks. A stream reader has no bound on staleness and sends no requests, so it dates heartbeats by their arrival.
 
 use super::{ACK_INTERVAL, Sink, State};
 use bytes::BytesMut;

@@ -18,6 +18,11 @@ impl Member {
             .then(|| scopes.map(|scope| self.replica(scope)))
     }
 
+    /// Whether this member and those that it hears make a majority.
+    pub fn hears_majority(&self) -> bool {
+        self.cx.peers().hears_majority()
+    }
+
     fn replica(&self, scope: &Scope) -> Replica {
         let (cx, domain) = (&self.cx, self.cx.domain(scope.index));
         let contents = cx.copy(scope.index).contents();

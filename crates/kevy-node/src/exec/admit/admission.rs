@@ -47,7 +47,11 @@ impl Shard {
         let is_stalled = self.durability.has_log_fault()
             || self.stores.watermark().hides_abandoned()
             || (self.stores.feeds()).is_some_and(|feeds| feeds.has_hidden_writes());
-        if is_stalled || self.durability.is_starting() || self.refusal(Intent::Read).is_some() {
+        if is_stalled
+            || self.durability.is_starting()
+            || self.lacks_lease()
+            || self.refusal(Intent::Read).is_some()
+        {
             Allowed::Nothing
         } else if self.refusal(Intent::Write).is_some() {
             Allowed::Reads

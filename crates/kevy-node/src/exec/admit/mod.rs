@@ -4,6 +4,7 @@ pub(super) mod admission;
 pub(super) mod barrier;
 pub(super) mod eviction;
 pub(super) mod footprint;
+pub(super) mod leased_reads;
 pub(super) mod pacing;
 pub(super) mod parking;
 pub(super) mod pause;

@@ -71,6 +71,9 @@ impl Shard {
         if self.scopes.is_some() && self.wait_for_scope(session, found, args) {
             return Next::Wait;
         }
+        if self.lacks_lease() && self.wait_for_lease(session, found, args) {
+            return Next::Wait;
+        }
         if let Handler::Node(command) = found.handler
             && (self.wait_for_barrier(session, found, args)
                 || command.group == "sentinel" && self.wait_for_successor(session, found))
@@ -116,6 +119,7 @@ impl Shard {
             }
             unit.asker = session.asker();
             unit.no_touch = session.client.no_touch;
+            unit.accepts_stale_reads = session.client.readonly;
             unit.scanned_store = self.scanned_store(session);
             unit.is_node_local = self.is_node_local(session);
             if self.wait_for_job(unit, session, found, args) {

@@ -1,6 +1,6 @@
 //! Gathers the facts from which [`judge`] decides whether the server is ready.
 
-use crate::election::ElectionState;
+use crate::election::{ElectionState, Elector};
 use crate::exec::Intent;
 use crate::shard::Shard;
 use kevy_member::health::{CopyState, Readiness, Replica, Server, Writer, judge};
@@ -51,13 +51,24 @@ impl Shard {
             is_stopping,
             is_loading: self.is_loading() || replicas.is_none(),
             is_indexing,
+            is_cut_off: !self.hears_majority(),
             fault: self.follower_fault(),
-            refusal: self.refusal(Intent::Read).map(|error| error.to_string()),
+            refusal: (self.refusal(Intent::Read))
+                .or_else(|| self.refusal_without_lease())
+                .map(|error| error.to_string()),
         };
         mutant!(self.env, ReadyWithoutCopy => return judge(Server { refusal: None, ..server }, []));
         let replicas = replicas.into_iter().flatten();
         mutant!(self.env, ReadyBeforeCatchUp => return judge(server, replicas.map(|replica| Replica { has_caught_up: true, ..replica })));
         judge(server, replicas)
+    }
+
+    /// False only on shard 0 of a member, since no other shard knows.
+    fn hears_majority(&self) -> bool {
+        let control = self.scopes.as_ref().and_then(|scoping| scoping.control());
+        let elector = self.election.as_deref().and_then(ElectionState::elector);
+        control.is_none_or(|control| control.state().hears_majority())
+            && elector.is_none_or(Elector::hears_majority)
     }
 
     /// Judges the server anew. The cron calls this with the shard's own store latched.

@@ -55,6 +55,9 @@ impl Shard {
                 return Err(redirection);
             }
             self.admit_by_role(found.handler)?;
+            if self.lacks_lease() && !matches!(next, Next::Forward(_)) {
+                self.admit_without_lease(session, found, args)?;
+            }
         }
         if session.is_sentinel || session.is_restricted() || session.is_monitor {
             self.admit_by_mode(session, found, args)?;

@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         flags: ALWAYS.with(Flags::FAST),
         group: "cluster",
         since: "3.0.0",
-        summary: "Lets the connection run scripts on a follower's shard port, and read local copies of scopes.",
+        summary: "Accepts stale reads: on a follower's shard port, from a primary without its lease, and from local copies of scopes.",
         run: |shard, session, _, reply| set_read_only(shard, session, reply, true),
         ..ROW
     }.of(Kind::Connection),
@@ -221,7 +221,7 @@ fn fixed_by_design(
 }
 
 fn set_read_only(shard: &Shard, session: &mut Session, reply: &mut BytesMut, to: bool) -> Answered {
-    if !shard.env.settings().cluster.forward {
+    if shard.shared.group.is_none() {
         shard.require_cluster()?;
     }
     session.client.readonly = to;

@@ -180,7 +180,8 @@ fn introduce(shard: &Shard, session: &Session, reply: &mut BytesMut) {
     reply.bulk(b"mode");
     reply.bulk(shard.mode(session.is_sentinel).as_bytes());
     reply.bulk(b"role");
-    reply.bulk(if shard.is_replica() {
+    let is_fenced = !session.client.readonly && shard.lacks_all_leases();
+    reply.bulk(if shard.is_replica() || is_fenced {
         b"replica"
     } else {
         b"master"

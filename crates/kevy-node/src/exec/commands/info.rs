@@ -73,13 +73,16 @@ pub(super) fn info(
         .collect();
     let asks = |name: &str| asked.iter().any(|asked| asked == name);
     let histograms = asks("latencystats") || asks("all") || asks("everything");
-    let is_for_sentinel = session.is_sentinel;
+    let (is_for_sentinel, is_readonly) = (session.is_sentinel, session.client.readonly);
     let reach = reach(&asked);
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let total = Total {
+        let mut total = Total {
             is_for_sentinel,
             ..Total::of(answers)
         };
+        if !is_readonly {
+            total.hide_unleased_primary(shard);
+        }
         let known: &[_] = if is_for_sentinel {
             &SENTINEL_SECTIONS
         } else {
@@ -134,10 +137,11 @@ impl Shard {
                 self.shared.summary(id).lock().clone()
             }
         });
-        let total = Total {
+        let mut total = Total {
             summaries: summaries.collect::<Option<_>>()?,
             is_for_sentinel: false,
         };
+        total.hide_unleased_primary(self);
         let sections = SECTIONS.iter().map(|(_, _, section)| section(self, &total));
         Some(sections.collect())
     }
@@ -167,6 +171,16 @@ impl Total {
         Self {
             summaries: summaries.collect(),
             is_for_sentinel: false,
+        }
+    }
+
+    fn hide_unleased_primary(&mut self, shard: &Shard) {
+        if let Some(first) = self
+            .summaries
+            .first_mut()
+            .filter(|_| shard.lacks_all_leases())
+        {
+            first.replication.hide_primary(&shard.env);
         }
     }
 

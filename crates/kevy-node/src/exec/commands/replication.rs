@@ -165,8 +165,12 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         reply.bulk(shard.service_name().as_bytes());
         return Ok(Outcome::Replied);
     }
-    let finish = Finish::new(|shard, _, answers, reply| {
-        let report = report(answers);
+    let is_readonly = session.client.readonly;
+    let finish = Finish::new(move |shard, _, answers, reply| {
+        let mut report = report(answers);
+        if !is_readonly && shard.lacks_all_leases() {
+            report.hide_primary(&shard.env);
+        }
         let offset = shard.offset_for_redis().unwrap_or(report.offset);
         match &report.standing {
             role @ ReportedRole::Replica { link, .. } => {

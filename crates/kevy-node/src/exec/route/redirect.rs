@@ -88,10 +88,10 @@ impl Shard {
         if !self.is_follower_port(session) {
             return None;
         }
-        let takes = match session.client.readonly {
-            true => LocalCommands::ReadsAndScripts,
-            false if self.redirects_reads(session) => LocalCommands::Nothing,
-            false => LocalCommands::Reads,
+        let takes = if session.client.readonly {
+            LocalCommands::ReadsAndScripts
+        } else {
+            LocalCommands::Nothing
         };
         // The role may have changed since the commands of a transaction were queued.
         let queue = session
@@ -135,13 +135,11 @@ impl Shard {
         }
     }
 
-    /// Whether reads are redirected too. Otherwise a client that only reads would stay with a
-    /// former primary, and miss writes.
+    /// Whether reads are redirected too, as in Redis Cluster. A client that only reads would otherwise stay with a former primary, and
+    /// miss writes.
     #[inline]
     pub(in crate::exec) fn redirects_reads(&self, session: &Session) -> bool {
-        self.is_follower_port(session)
-            && !session.client.readonly
-            && (self.env.is_node_local() || self.cluster_view().is_some_and(|view| view.has_led()))
+        self.is_follower_port(session) && !session.client.readonly && self.env.elects()
     }
 
     fn is_follower_port(&self, session: &Session) -> bool {

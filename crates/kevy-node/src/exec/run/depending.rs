@@ -1,13 +1,13 @@
 //! Finds the writes that a reply reveals, so that it waits for those and for no others.
 
 use super::keys::Call;
-use super::shared_indexes::searched_index;
 use crate::exec::Unit;
 use crate::shard::Shard;
 use crate::store::{Dependencies, KeyRef, Store, exists};
 use kevy_engine::Command;
 use kevy_engine::commands::NameFilter;
 use kevy_engine::executor::follows_patterns;
+use kevy_member::searched_index;
 use kevy_proto::command::{Cost, Flags};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;

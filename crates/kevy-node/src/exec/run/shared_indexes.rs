@@ -8,17 +8,12 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::index_requests::deletes_documents;
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_member::searched_index;
 use kevy_proto::command::Kind;
 use kevy_proto::domain::NamedChange;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 use std::sync::Arc;
-
-/// The name of the index whose documents a command reads, if it is a search command.
-pub(super) fn searched_index(kind: Kind, args: Args<'_>) -> Option<&[u8]> {
-    let at = if kind == Kind::QueryCursor { 2 } else { 1 };
-    matches!(kind, Kind::Query | Kind::QueryCursor | Kind::DescribeIndex).then(|| args.get(at))?
-}
 
 impl Shard {
     /// Refuses a query if this member lacks some of the keys that its index covers.

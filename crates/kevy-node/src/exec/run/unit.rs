@@ -37,6 +37,8 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) selection: Selection,
     /// `CLIENT NO-TOUCH`.
     pub(in crate::exec) no_touch: bool,
+    /// The connection has sent `READONLY`.
+    pub(in crate::exec) accepts_stale_reads: bool,
     /// The one store that `SCAN`, `KEYS` and `DBSIZE` cover, under `[cluster] local_scan`.
     pub(in crate::exec) scanned_store: Option<ShardId>,
     /// Whether the request came through a port that acts as a separate cluster node (`[cluster] node_local`).
@@ -72,6 +74,7 @@ impl Shard {
         self.stores.note_time(before, now.unix);
         if self.scopes.is_some() || self.election.is_some() {
             self.extend_leases();
+            self.review_lease();
         }
     }
 
@@ -84,7 +87,7 @@ impl Shard {
             later
         };
         if let Some(scoping) = &mut self.scopes {
-            scoping.extend_leases(extend);
+            scoping.extend_leases(self.env.now().monotonic, extend);
         } else if let Some(election) = &mut self.election {
             election.extend_lease(extend);
         }

@@ -4,6 +4,7 @@ use super::run::Run;
 use crate::clients::NO_SLOT;
 use crate::clients::Session;
 use crate::exec::Unit;
+use crate::exec::admit::leased_reads::UNLEASED;
 use crate::exec::commands::{NodeCommand, Outcome};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::metrics::Failure;
@@ -140,6 +141,9 @@ impl Shard {
             }
             if let Handler::Engine(command) = found.handler {
                 self.admit_further_keys(command, args, &mut run.written_scopes)?;
+                if !unit.accepts_stale_reads && self.read_lacks_lease(command, args) {
+                    return Err(UNLEASED);
+                }
             }
         }
         Ok(found)
