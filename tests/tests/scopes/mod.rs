@@ -3,4 +3,5 @@
 mod flushes;
 mod followers;
 mod notifications;
+mod reads;
 mod writers;

@@ -494,34 +494,3 @@ fn a_writer_without_a_majority_is_fenced_and_its_client_follows_the_next_one() {
     members.start_again(B);
     members.await_reply(A, "SET bill:1 v", |reply| *reply == Reply::ok());
 }
-
-#[test]
-fn a_writer_without_its_lease_answers_only_reads_of_the_scopes_that_it_follows() {
-    let mut members = start(2, "");
-    members.await_reply(B, "GET bill:first", |reply| *reply == Reply::bulk("1"));
-    members.kill(A);
-    members.kill(C);
-    members.await_readiness(B, "no-majority");
-    let mut b = members.connect(B);
-    for read in [
-        "GET x:first",
-        "MGET bill:first x:first",
-        "KEYS *",
-        "EVAL return(redis.call('GET',KEYS[1])) 1 x:first",
-        "EVAL return(redis.call('GET','x:first')) 0",
-    ] {
-        assert!(b.run(read).error().contains("MASTERDOWN"), "{read}");
-    }
-    assert_eq!(b.run("ROLE").items()[0].text(), "slave");
-    assert_eq!(b.run("GET bill:first").text(), "1");
-    assert_eq!(
-        b.run("EVAL return(redis.call('GET','bill:first')) 0")
-            .text(),
-        "1"
-    );
-    assert_eq!(b.run("READONLY"), Reply::ok());
-    assert_eq!(
-        b.run("EVAL return(redis.call('GET','x:first')) 0").text(),
-        "1"
-    );
-}
