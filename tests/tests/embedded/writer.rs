@@ -172,10 +172,25 @@ fn a_server_goes_on_where_it_was_and_keeps_what_it_has_when_the_store_ends() {
     let address = format!("127.0.0.1:{port}");
     let store = Store::open(Config::default().with_embed_writer(&address)).unwrap();
     fill(&store, "anew:", 10);
-    await_equal(&store, &mut server);
+    server.await_log("it has started empty", 1);
+    assert_eq!(server.connect().run("DEBUG DIGEST").text(), before);
     // It can be made a primary of its own.
     assert_eq!(server.connect().run("REPLICAOF NO ONE").text(), "OK");
     contents::run(&mut server.connect(), "SET k v");
+}
+
+#[test]
+fn a_server_follows_a_store_that_is_opened_again_on_its_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = Config::default().with_persist(directory.path());
+    let (store, port) = writer(config.clone());
+    fill(&store, "first:", 10);
+    let mut server = Node::replica(2, port, SINGLE);
+    await_equal(&store, &mut server);
+    drop(store);
+    let store = Store::open(config.with_embed_writer(&format!("127.0.0.1:{port}"))).unwrap();
+    fill(&store, "second:", 10);
+    await_equal(&store, &mut server);
 }
 
 #[test]

@@ -105,6 +105,8 @@ fn a_replica_keeps_what_its_primary_never_had() {
     }
     primary.start_again();
     write(&primary, "SET a 3");
+    replica.await_log("This replica keeps its copy", 1);
+    write(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     await_same(&primary, &replica);
     let last = copies(&directory).pop().expect("a copy");
     assert_eq!(

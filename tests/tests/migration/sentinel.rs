@@ -122,7 +122,7 @@ fn a_restart_after_the_cut_over_keeps_the_newer_writes_although_replicaof_is_sti
         kevy = spec().start_in(kevy.stop(signal).1);
         assert_eq!(kevy.connect().run("INCR k"), Reply::Integer(count));
     }
-    assert!(kevy.process().words().contains("was cut over from"));
+    assert!(kevy.process().words().contains("this server was promoted"));
     follow(kevy.port(), redis.port());
     kevy = spec().start_in(kevy.stop(Signal::TERM).1);
     await_field(kevy.port(), "master_link_status", |status| status == "up");
