@@ -23,7 +23,7 @@ pub struct FileInspection {
     pub kind: FileKind,
     /// The number in the file's name.
     pub number: u64,
-    /// The file's length in bytes. If its frames are intact, preallocated zeros after them do not count.
+    /// The file's length in bytes, without the preallocated zeros after its frames. Those of a torn tail count.
     pub bytes: u64,
     /// The range of log positions that the intact frames cover. In a snapshot, the positions refer only to that file.
     pub positions: (u64, u64),
@@ -109,6 +109,8 @@ pub(super) struct FileReader {
     bytes: BytesMut,
     /// Where in the file `bytes` begins.
     offset: u64,
+    /// Where in the file the last readable frame or the last byte other than zero ends.
+    data_end: u64,
     /// Decoding has stopped; the rest of the file is read only for its length.
     is_given_up: bool,
     joiner: Joiner,
@@ -141,6 +143,7 @@ impl FileReader {
             header: None,
             bytes: BytesMut::new(),
             offset: 0,
+            data_end: 0,
             is_given_up: false,
             joiner: Joiner::default(),
         }
@@ -169,6 +172,9 @@ impl FileReader {
                     return self.found;
                 }
             };
+            if let Some(last) = piece.iter().rposition(|byte| *byte != 0) {
+                self.data_end = self.found.bytes + last as u64 + 1;
+            }
             self.found.bytes += piece.len() as u64;
             progress(piece.len() as u64);
             let is_end = piece.len() < PIECE_BYTES;
@@ -178,6 +184,7 @@ impl FileReader {
             }
             if is_end {
                 self.end();
+                self.discount_zeros();
                 return self.found;
             }
         }
@@ -287,7 +294,9 @@ impl FileReader {
             self.found.bytes = self.offset;
             return;
         }
-        self.found.behind = count_behind(&self.bytes, position);
+        let (behind, readable_bytes) = count_behind(&self.bytes, position);
+        self.found.behind = behind;
+        self.data_end = self.data_end.max(self.offset + readable_bytes);
         let verdict = judge_fault(&self.bytes, position);
         if self.is_last && verdict == Verdict::TornTail {
             self.found.state = FileState::Torn {
@@ -297,20 +306,30 @@ impl FileReader {
             self.give_up(self.offset, LoadReason::Damaged(fault));
         }
     }
+
+    /// Leaves the preallocated zeros out of the length of a damaged segment, since a repair loses no data with them.
+    fn discount_zeros(&mut self) {
+        if self.is_last && self.is_given_up {
+            let end = self.data_end.max(self.offset);
+            self.found.bytes = self.found.bytes.min(end.max(SEGMENT_HEADER_BYTES as u64));
+        }
+    }
 }
 
-/// Counts the intact frames after the damaged frame at the start of `bytes`, which begins at log position `position`.
-fn count_behind(bytes: &[u8], position: u64) -> Count {
-    let mut count = Count::default();
+/// Counts the intact frames after the damaged frame at the start of `bytes`, which begins at log position `position`. Also returns
+/// where in `bytes` the last of them ends.
+fn count_behind(bytes: &[u8], position: u64) -> (Count, u64) {
+    let (mut count, mut end) = (Count::default(), 0);
     let mut at = 1;
     while at < bytes.len() {
         match decode_frame(&bytes[at..], position + at as u64) {
             Ok(frame) => {
                 count.add_frame(&frame);
                 at += frame.len_bytes();
+                end = at as u64;
             }
             Err(FrameFault::Short | FrameFault::Misplaced | FrameFault::Checksum) => at += 1,
         }
     }
-    count
+    (count, end)
 }

@@ -38,7 +38,7 @@ pub struct Cut {
     pub segment: u64,
     /// The length to which that segment is truncated. If it is shorter than a header, the segment is recreated empty.
     pub offset: u64,
-    /// The number of bytes that are cut off.
+    /// The number of bytes that are cut off, without preallocated zeros.
     pub lost_bytes: u64,
     /// The frames and entries that were still readable in the removed bytes.
     pub lost: Count,

@@ -68,3 +68,25 @@ fn a_start_after_a_kill_and_a_clean_shutdown_truncate_the_zeros() {
     let server = spec().start_in(directory);
     assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(count));
 }
+
+#[test]
+fn a_repair_does_not_count_the_zeros_as_lost() {
+    let server = Spec::threads(1).durable().start();
+    write_until_zeros(&server, SEGMENTS[0]);
+    let (_, directory) = server.stop(Signal::KILL);
+    let path = directory.path().join(SEGMENTS[0]);
+    let mut bytes = fs::read(&path).expect("the segment");
+    bytes[1000] ^= 1;
+    let lost = |bytes: &[u8]| {
+        let copy = tempfile::tempdir().expect("a directory");
+        for file in fs::read_dir(directory.path()).expect("a listing").flatten() {
+            fs::copy(file.path(), copy.path().join(file.file_name())).expect("a copy");
+        }
+        fs::write(copy.path().join(SEGMENTS[0]), bytes).expect("the segment");
+        let name = copy.path().to_str().expect("a plain path");
+        let report = run_kevy(&["check", name, "--repair"], &[]).stdout;
+        let (_, rest) = report.split_once("Lost: ").expect(&report);
+        rest.lines().next().expect("a line").to_owned()
+    };
+    assert_eq!(lost(&bytes), lost(&bytes[..bytes.len() - 900]));
+}
