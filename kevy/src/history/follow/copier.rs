@@ -80,7 +80,8 @@ impl Copier {
             }
             Followed::Ended(snapshot) => {
                 report(&format!(
-                    "warning: the server's log does not continue {name}. It has resynced or was restored, or its history-seconds or history-max-size was exceeded"
+                    "warning: the server's log does not continue {name}. Its log was switched off and on, its data was replaced by a full sync, a restore or a repair, \
+                     or the next segment is damaged or has left its history. The backup goes on from a snapshot, and lacks the states in between"
                 ));
                 Some(snapshot)
             }
