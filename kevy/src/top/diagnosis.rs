@@ -2,7 +2,7 @@
 
 use super::edits;
 use super::group::{Details, EMBEDDED, Sample};
-use super::health::{role, trouble};
+use super::health::{LACKS_REPLICAS, remedy_for_excess, role, trouble};
 use super::scopes::{Scope, complete_copies, lacks_replicas, problems_of_member, scopes};
 use super::server::Server;
 use crate::info::Info;
@@ -401,7 +401,8 @@ impl Report {
 
     /// Reports each server's health problem with a remedy. `patience` replaces the remedy for "no primary" if waiting will resolve it.
     fn examine_health(&mut self, answers: &Answers, patience: Option<&'static str>) {
-        let own = infos(of_group(answers, self.group_id.as_deref()));
+        let group_id = self.group_id.clone();
+        let own = infos(of_group(answers, group_id.as_deref()));
         let has_primary = own.clone().any(|(_, info)| role(info) == "primary");
         let patience = patience.or(has_primary.then_some(
             "Another member is the primary. These follow it once they are members and hear it",
@@ -416,8 +417,15 @@ impl Report {
             "All of these that have a copy have replica-priority 0. Raise it on one with CONFIG SET, or start a member that may lead",
         ));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, trouble) in own.filter_map(|(name, info)| Some((name, trouble(info)?))) {
-            by_trouble.entry(trouble).or_default().push(name);
+        for (sample, details) in of_group(answers, group_id.as_deref()) {
+            let Ok(info) = &sample.info else { continue };
+            let Some((words, remedy)) = trouble(info) else {
+                continue;
+            };
+            let least = details.min_replicas().filter(|_| words == LACKS_REPLICAS);
+            let excess = least.and_then(|least| remedy_for_excess(info, least));
+            let trouble = (words, excess.unwrap_or(remedy));
+            by_trouble.entry(trouble).or_default().push(sample.label());
         }
         for ((words, remedy), names) in by_trouble {
             let remedy = patience.filter(|_| words == "no primary").unwrap_or(remedy);

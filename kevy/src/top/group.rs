@@ -52,6 +52,15 @@ pub(super) struct Details {
     pub(super) scopes: Vec<(String, String)>,
 }
 
+impl Details {
+    /// The value of `min-replicas-to-write` that is in force.
+    pub(super) fn min_replicas(&self) -> Option<usize> {
+        let mut settings = self.settings.iter();
+        let (_, least) = settings.find(|(name, _)| name == "min-replicas-to-write")?;
+        least.parse().ok()
+    }
+}
+
 impl Group {
     /// # Errors
     /// If `first` does not answer.

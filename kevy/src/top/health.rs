@@ -2,6 +2,8 @@
 
 use crate::info::Info;
 
+pub(super) const LACKS_REPLICAS: &str = "lacks replicas";
+
 pub(super) fn role(info: &Info) -> &str {
     let members = info.rows("member");
     let own = members.values().find(|member| member.is_set("myself"));
@@ -75,7 +77,7 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
         ),
         (
             is("write_refusal", "NOREPLICAS"),
-            "lacks replicas",
+            LACKS_REPLICAS,
             "Start more replicas, and wait for those that are syncing. With a lower min-replicas-to-write, a failure can lose acknowledged writes",
         ),
         (is("write_refusal", "MISCONF"), "save fails", DISK),
@@ -93,4 +95,17 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
     troubles
         .into_iter()
         .find_map(|(holds, words, remedy)| holds.then_some((words, remedy)))
+}
+
+/// The remedy for a member that lacks replicas because its `min-replicas-to-write`, which is `least`, asks for more than a majority.
+pub(super) fn remedy_for_excess(info: &Info, least: usize) -> Option<&'static str> {
+    let members = info.rows("member").len();
+    let remedy = if least >= members {
+        "min-replicas-to-write is higher than the number of the other members. Remove it, or lower it to half of the members, rounded down: \
+         a majority suffices to keep every acknowledged write"
+    } else {
+        "Start the members that are down, and wait for those that are syncing. Or lower min-replicas-to-write to half of the members, \
+         rounded down: a majority suffices to keep every acknowledged write"
+    };
+    (members > 0 && least > members / 2).then_some(remedy)
 }

@@ -40,8 +40,6 @@ pub(super) fn complete_copies(answers: &Answers, group_id: Option<&str>, prefix:
 pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
     let lacks = |(sample, details): &(Sample, Details)| {
         let info = sample.info.as_ref().ok()?;
-        let mut settings = details.settings.iter();
-        let (_, least) = settings.find(|(name, _)| name == "min-replicas-to-write")?;
         let followers = info.text("scope_followers")?.split(',');
         let followers = followers.filter(|follower| {
             follower
@@ -59,7 +57,7 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
             followers.count()
         };
         let replicas = info.number("connected_slaves").unwrap_or_default() as usize;
-        Some(followers + replicas < least.parse().ok()?)
+        Some(followers + replicas < details.min_replicas()?)
     };
     let mut owners = answers
         .iter()

@@ -50,6 +50,23 @@ fn it_names_a_scope_that_lacks_followers_and_the_copies_of_one_without_a_writer(
 }
 
 #[test]
+fn it_advises_a_majority_if_more_replicas_are_required_than_there_are() {
+    let mut members = Members::start(3, 1, "");
+    let primary = members.primary();
+    let port = members.port(primary);
+    members.write(primary, "CONFIG SET min-replicas-to-write 3");
+    await_status(
+        port,
+        &[],
+        1,
+        &["higher than the number of the other members"],
+    );
+    members.write(primary, "CONFIG SET min-replicas-to-write 2");
+    members.kill((primary + 1) % 3);
+    await_status(port, &[], 1, &["Or lower min-replicas-to-write to half"]);
+}
+
+#[test]
 fn it_reports_too_few_followers_before_a_fallback_gets_its_first_write() {
     let scopes = ("bill:=a|b, auth:=c", "");
     let mut members = Members::start_with_scopes(3, 1, scopes, "min_replicas_to_write = 1");
