@@ -40,8 +40,10 @@ use std::sync::Arc;
 /// How long a segment grows before the next begins, in bytes.
 pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The minimum segment size when the process has a file size limit (`ulimit -f`).
-const SHORTEST_SEGMENT_BYTES: u64 = 256 * 1024;
+/// No log works under a lower limit on the size of files (`ulimit -f`), so the operator has to raise such a limit.
+const LEAST_FILE_LIMIT_BYTES: u64 = 16 * 1024;
+/// How long a segment grows in a process that has started under such a limit.
+const CAUTIOUS_SEGMENT_BYTES: u64 = 256 * 1024;
 
 /// The files and the run id with which a shard's journal starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -238,7 +240,10 @@ impl Journal {
 
     /// Keeps segments well below the file size limit `largest_bytes`, because a full segment keeps growing while it is synced.
     pub fn limit_files(&mut self, largest_bytes: u64) {
-        self.segment_bytes = (largest_bytes / 4).clamp(SHORTEST_SEGMENT_BYTES, SEGMENT_BYTES);
+        self.segment_bytes = match largest_bytes {
+            ..LEAST_FILE_LIMIT_BYTES => CAUTIOUS_SEGMENT_BYTES,
+            _ => SEGMENT_BYTES.min(largest_bytes / 4),
+        };
         self.writer
             .limit_zeros(self.segment_bytes.min(largest_bytes / 4));
     }

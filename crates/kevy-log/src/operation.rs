@@ -121,6 +121,15 @@ impl DiskFault {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
         )
     }
+
+    /// What the operator should do about a failed write, as a sentence without its full stop.
+    pub fn remedy(&self) -> &'static str {
+        if self.kind == io::ErrorKind::FileTooLarge {
+            "Raise the limit on the size of files (ulimit -f, or LimitFSIZE in the systemd unit)"
+        } else {
+            "Check the disk and its free space"
+        }
+    }
 }
 
 impl From<io::Error> for DiskFault {

@@ -30,7 +30,7 @@ pub(super) fn lag(info: &Info) -> Option<f64> {
 
 /// The first thing that is wrong with the server itself, and the remedy.
 pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
-    const DISK: &str = "Free disk space, or replace the disk. The server's log has the error";
+    const DISK: &str = "Free disk space, raise the limit on the size of files, or replace the disk. The server's log has the error";
     const WAIT: &str = "Wait until it is done";
     const SYNC: &str = "Stop no other member until this one is ready";
     let is_linked = info.text("master_link_error").is_none();

@@ -127,6 +127,38 @@ fn the_log_goes_on_beyond_a_limit_on_the_size_of_files() {
 }
 
 #[test]
+fn the_log_goes_on_beyond_a_small_limit_on_the_size_of_files() {
+    // 64 or 128 KiB, by the shell's size of a block.
+    let server = Spec::threads(1).durable().ulimit("-f 128").start();
+    let (mut client, value) = (server.connect(), "v".repeat(1000));
+    for key in 0..300 {
+        assert_eq!(client.run(&format!("SET {key} {value}")), Reply::ok());
+    }
+    let server = spec().start_in(server.stop(Signal::KILL).1);
+    assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(300));
+}
+
+#[test]
+fn writes_succeed_until_their_own_bytes_reach_a_limit_which_the_error_names() {
+    let mut server = Spec::threads(1).durable().start();
+    let (mut client, value) = (server.connect(), "v".repeat(1000));
+    set_limit(&mut server, Resource::Fsize, Some(100_000));
+    for key in 0..90 {
+        assert_eq!(client.run(&format!("SET {key} {value}")), Reply::ok());
+    }
+    assert!(
+        client
+            .try_ask(&["SET", "large", &value.repeat(10)])
+            .is_err()
+    );
+    let log = server.process().stderr();
+    assert!(
+        log.contains("Raise the limit on the size of files"),
+        "{log}"
+    );
+}
+
+#[test]
 fn a_member_with_scopes_that_starts_on_a_full_disk_refuses_failovers() {
     let mut members = Members::start_with_scopes(1, 3, ("bill:=a", ""), "");
     members.write(0, "SET bill:1 v");

@@ -93,7 +93,8 @@ impl AsideJob {
         {
             if self.retry_at.replace(now + RETRY_AFTER).is_none() {
                 tracing::warn!(
-                    "Cannot set the old copy aside, retrying: {file}: {fault}. Check the disk and its free space"
+                    "Cannot set the old copy aside, retrying: {file}: {fault}. {}",
+                    fault.remedy()
                 );
             }
             return None;

@@ -17,6 +17,12 @@ impl Journal {
         now: Instant,
     ) -> JournalEvent {
         let has_made_room = result.as_ref().is_err_and(|fault| self.make_room(fault));
+        if task == DiskTask::LogWrite
+            && result.as_ref().is_err_and(DiskFault::is_lack_of_room)
+            && self.writer.retry_without_zeros()
+        {
+            return JournalEvent::Nothing;
+        }
         if task == DiskTask::Files
             && let FileJob::Backlog(_, manifest) = self.file_job
         {
@@ -86,7 +92,8 @@ impl Journal {
         if self.fault.is_none() {
             tracing::error!(
                 shard = self.config.manifest.shard.0,
-                "Error writing the log: {fault}; writes are refused until a retry succeeds. Check the disk and its free space"
+                "Error writing the log: {fault}; writes are refused until a retry succeeds. {}",
+                fault.remedy()
             );
         }
         self.fault = Some(fault);

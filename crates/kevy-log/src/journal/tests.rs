@@ -135,7 +135,7 @@ fn a_log_segment_header_is_written_again_after_its_fsync_failed() {
 
 #[test]
 fn many_segments_call_for_a_snapshot_only_if_they_are_short() {
-    for (entry_bytes, is_due) in [(1, true), (SHORTEST_SEGMENT_BYTES as usize, false)] {
+    for (entry_bytes, is_due) in [(1, true), (CAUTIOUS_SEGMENT_BYTES as usize, false)] {
         let mut journal = journal();
         journal.limit_files(0);
         for _ in 0..40 {

@@ -25,6 +25,8 @@ pub(super) struct Preallocation {
     /// No zeros lie beyond this length of a segment, so that a full one needs no truncation and stays within a limit on the size of files.
     segment_bytes: u64,
     fewest_zeros: u64,
+    /// The log position at which the last write with zeros began, unless that has failed for lack of room.
+    padded_at: Option<u64>,
     /// The sync in flight truncates the file.
     is_truncating: bool,
 }
@@ -35,6 +37,7 @@ impl Preallocation {
             end: 0,
             segment_bytes,
             fewest_zeros: FEWEST_ZEROS,
+            padded_at: None,
             is_truncating: false,
         }
     }
@@ -79,10 +82,18 @@ impl LogWriter {
         if zeros < self.preallocation.fewest_zeros {
             return frames;
         }
-        self.preallocation.end = end + zeros;
+        (self.preallocation.padded_at, self.preallocation.end) = (Some(self.written), end + zeros);
         let mut padded = BytesMut::zeroed((bytes + zeros) as usize);
         padded[..frames.len()].copy_from_slice(&frames);
         padded.freeze()
+    }
+
+    /// Handles a write that has failed for lack of room. If it had zeros, its frames may still fit, and are written again at once.
+    /// Returns false if it had none.
+    pub(crate) fn retry_without_zeros(&mut self) -> bool {
+        let padded_at = self.preallocation.padded_at.take();
+        let padded = self.writing.take_if(|(start, _)| Some(*start) == padded_at);
+        padded.is_some()
     }
 
     /// The position at which a segment ends that is being closed.

@@ -58,8 +58,9 @@ impl Durability {
             && self.shared.startup.fault.set(fault.clone()).is_ok()
         {
             tracing::error!(
-                "Cannot open the log in {}: {fault}. Free some space; writes and replication begin once there is room",
-                env.settings().server.dir
+                "Cannot open the log in {}: {fault}. {}; writes and replication begin once there is room",
+                env.settings().server.dir,
+                fault.remedy()
             );
         }
     }

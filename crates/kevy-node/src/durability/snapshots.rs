@@ -248,9 +248,7 @@ impl Log {
     /// Records the outcome of a snapshot, and answers the clients that wait for it.
     pub(crate) fn end_snapshot(&mut self, env: &Env, fault: Option<&DiskFault>) {
         if let Some(fault) = fault {
-            tracing::error!(
-                "Writing a snapshot failed: {fault}. Check the disk and its free space"
-            );
+            tracing::error!("Writing a snapshot failed: {fault}. {}", fault.remedy());
         }
         let now = env.now();
         let control = &mut self.snapshots;
