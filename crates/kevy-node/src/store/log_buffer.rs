@@ -53,6 +53,8 @@ pub(crate) struct Shown {
     flushes: Vec<(u64, RequestBuffer)>,
     /// The keys that an uncommitted `RENAME` in another store has replaced.
     renamed_to: Vec<Box<[u8]>>,
+    /// The commit groups up to this one are known to be settled.
+    settled: u64,
     /// The size of `by_key` after settled writes were last removed.
     kept: usize,
     /// The effects that are not in `by_key` yet. Most are settled before any read asks about them, and so are never parsed.
@@ -221,7 +223,8 @@ impl Shown {
     /// Records that `commit_group` has `effects`.
     #[inline]
     pub(crate) fn add(&mut self, effects: Requests<'_>, commit_group: u64, watermark: &Watermark) {
-        if watermark.is_settled(self.last) {
+        self.settled = watermark.settled();
+        if self.last <= self.settled {
             self.recent.clear();
             self.commits.clear();
             if !self.flushes.is_empty() {
@@ -237,7 +240,7 @@ impl Shown {
         }
         let bytes = effects.bytes();
         if self.recent.len() + bytes.len() > RECENT_BYTES {
-            self.index_after(watermark.settled());
+            self.index_after(self.settled);
         }
         if bytes.len() < RECENT_BYTES.min(SHORT_EFFECT_BYTES * effects.len() as usize) {
             self.recent.extend_from_slice(bytes);
@@ -322,8 +325,10 @@ impl Shown {
         let entry = (self.by_key).entry(hash, |write| write.hash == hash, |write| write.hash);
         entry
             .and_modify(|last| {
+                // No read waits for a settled write, so its database no longer matters.
+                let is_settled = last.commit_group <= self.settled;
+                last.database = database.filter(|_| is_settled || last.database == database);
                 last.commit_group = commit_group.max(last.commit_group);
-                last.database = database.filter(|_| last.database == database);
                 last.name.take_if(|name| **name != *key);
             })
             .or_insert_with(|| KeyWrite {
@@ -459,5 +464,18 @@ mod tests {
         }
         shown.index();
         assert!(shown.by_key.len() < MOST_KEYS && shown.of_key(None, b"k0") == 10_001);
+    }
+
+    #[test]
+    fn a_settled_move_makes_no_read_of_another_database_wait_for_later_writes() {
+        for (settled, awaited) in [(0, 2), (1, 1)] {
+            let (mut shown, watermark) = (Shown::default(), Watermark::new(1));
+            add(&mut shown, "MOVE k 1", 1, &watermark);
+            shown.index();
+            watermark.settle(settled, |_| {});
+            add(&mut shown, "@1 SET k 2", 2, &watermark);
+            let of = |database| shown.index().of_keys(database, settled, |_| true);
+            assert_eq!([0, 1].map(of), [awaited, 2]);
+        }
     }
 }
