@@ -10,6 +10,7 @@ use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Entry;
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
+use kevy_log::fs::create_private;
 use kevy_log::{LAYOUT_FILE, Opener, load_with_scopes};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::scripting::LibrarySet;
@@ -178,7 +179,7 @@ pub(crate) fn write_new_file<T>(
     let fault = TransferError::writing(path);
     let partial = partial_name(path);
     // This overwrites any partial file that an interrupted export has left.
-    let mut file = File::create(&partial).map_err(&fault)?;
+    let mut file = create_private(&partial).map_err(&fault)?;
     let written = if path.extension().is_some_and(|end| end == "gz") {
         let mut compressed = GzEncoder::new(&mut file, Compression::default());
         write(&mut compressed)

@@ -1,9 +1,15 @@
 //! Blocking file I/O on the data directory, and the lock that gives one process exclusive use of it.
 
+mod access;
+
+pub use access::{
+    PRIVATE_MODE, create_private, create_private_directory, inherit_access, private_options,
+};
+
 use crate::{Disk, DiskAction, DiskFault, DiskResult, PIECE_BYTES, TEMPORARY_SUFFIX, compressed};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -100,8 +106,9 @@ impl FileDisk {
             DiskAction::Replace(bytes) => {
                 self.create_parent(name)?;
                 let temporary = self.directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
-                let mut file = File::create(&temporary)?;
+                let mut file = create_private(&temporary)?;
                 file.write_all(&bytes)?;
+                inherit_access(&path(), &temporary);
                 file.sync_all()?;
                 fs::rename(temporary, path())?;
                 self.sync_parent(name)?;
@@ -120,7 +127,9 @@ impl FileDisk {
             },
             DiskAction::Rename { to } => {
                 self.create_parent(&to)?;
-                fs::rename(path(), self.directory.join(&to))?;
+                let target = self.directory.join(&to);
+                inherit_access(&target, &path());
+                fs::rename(path(), target)?;
                 if to.contains('/') {
                     self.sync_parent(&to)?;
                 }
@@ -153,8 +162,7 @@ impl FileDisk {
         }
         let open = OpenFile {
             name: name.to_owned(),
-            file: OpenOptions::new()
-                .write(true)
+            file: private_options()
                 .create(creates)
                 .truncate(false)
                 .open(self.directory.join(name))?,
@@ -271,10 +279,11 @@ pub fn expand_in_place(directory: &Path, name: &str) -> io::Result<()> {
         return Ok(());
     };
     let temporary = directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
-    let mut target = File::create(&temporary)?;
+    let mut target = create_private(&temporary)?;
     for offset in (0..length).step_by(PIECE_BYTES) {
         target.write_all(&read_open(&source, name, offset, PIECE_BYTES)?)?;
     }
+    inherit_access(&path, &temporary);
     target.sync_all()?;
     fs::rename(temporary, &path)?;
     sync_directory(path.parent().unwrap_or(directory))
@@ -322,9 +331,8 @@ impl DirectoryLock {
     /// If another process holds the lock, or a file operation fails.
     pub fn take(directory: &Path) -> Result<Self, LockFault> {
         create_durably(directory)?;
-        let mut file = File::options()
+        let mut file = private_options()
             .read(true)
-            .write(true)
             .create(true)
             .truncate(false)
             .open(directory.join(LOCK_FILE))?;
@@ -358,7 +366,7 @@ fn create_durably(directory: &Path) -> io::Result<()> {
         .ancestors()
         .take_while(|path| !path.exists())
         .count();
-    fs::create_dir_all(&directory)?;
+    create_private_directory(&directory)?;
     let mut parents = directory.ancestors().skip(1).take(missing);
     parents.try_for_each(sync_directory)
 }

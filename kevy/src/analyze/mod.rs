@@ -12,6 +12,7 @@ mod table;
 mod values;
 
 use crate::endpoint::Endpoint;
+use kevy_log::fs::create_private;
 use report::Report;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -68,7 +69,10 @@ impl Analyze {
         }
         let report = Report::new(findings, top.max(DETAILED_PREFIXES));
         if let Some(path) = &self.html {
-            std::fs::write(path, page(&report)?).map_err(|error| unwritable(path, error))?;
+            let page = page(&report)?;
+            create_private(path)
+                .and_then(|mut file| file.write_all(page.as_bytes()))
+                .map_err(|error| unwritable(path, error))?;
         }
         if self.json {
             writeln!(io::stdout(), "{}", serde_json::to_string_pretty(&report)?)?;

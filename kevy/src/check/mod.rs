@@ -10,7 +10,7 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::history;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
-use kevy_log::fs::{FileDisk, original_length, sync_directory};
+use kevy_log::fs::{FileDisk, create_private, original_length, sync_directory};
 use kevy_log::{
     Cut, DirectoryFault, Files, Inspection, KeptCopy, LAYOUT_FILE, check_rollback, cut_log_with,
     forget_position, inspect_directory, plan_repair,
@@ -213,8 +213,10 @@ fn copy_if_compressed(directory: &Path, copy: &mut KeptCopy) -> Result<bool, Dir
     copy.offset = 0;
     copy.kept_in.push_str(".zstd");
     let target = directory.join(&copy.kept_in);
-    std::fs::copy(source, &target)
-        .and_then(|_| File::open(&target)?.sync_all())
+    create_private(&target)
+        .and_then(|mut file| {
+            io::copy(&mut File::open(source)?, &mut file).and_then(|_| file.sync_all())
+        })
         .and_then(|()| sync_directory(directory))
         .map_err(|error| DirectoryFault::Disk(copy.kept_in.clone(), error.into()))?;
     Ok(true)

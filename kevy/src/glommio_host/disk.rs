@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use glommio::executor;
 use glommio::io::{BufferedFile, Directory, remove, rename};
 use kevy_log::compressed;
-use kevy_log::fs::{FileDisk, expand_in_place};
+use kevy_log::fs::{FileDisk, PRIVATE_MODE, expand_in_place, inherit_access};
 use kevy_log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX};
 use kevy_node::host::Event;
 use std::cell::RefCell;
@@ -174,7 +174,7 @@ impl Shared {
         let path = self.path(name);
         let is_new = !path.exists();
         let file = if is_new {
-            BufferedFile::create(&path).await?
+            create_private(&path).await?
         } else {
             expand_in_place(&self.directory, name)?;
             open_for_writing(&path).await?
@@ -223,7 +223,8 @@ impl Shared {
 
     async fn replace(&self, name: &str, content: Bytes) -> io::Result<()> {
         let temporary = self.path(&format!("{name}{TEMPORARY_SUFFIX}"));
-        let file = BufferedFile::create(&temporary).await?;
+        let file = create_private(&temporary).await?;
+        inherit_access(&self.path(name), &temporary);
         write_all(&file, 0, &content).await?;
         file.fdatasync().await?;
         file.close().await?;
@@ -253,6 +254,7 @@ impl Shared {
     async fn rename(&self, name: &str, to: &str) -> io::Result<()> {
         self.close(name).await?;
         self.close(to).await?;
+        inherit_access(&self.path(to), &self.path(name));
         rename(self.path(name), self.path(to)).await?;
         self.sync_directory().await
     }
@@ -291,6 +293,13 @@ impl Shared {
         file.close().await.map_err(io::Error::from)?;
         Ok(content.freeze())
     }
+}
+
+/// As `BufferedFile::create`, but a new file is private.
+async fn create_private(path: &Path) -> io::Result<BufferedFile> {
+    let mut options = glommio::io::OpenOptions::new();
+    options.write(true).create(true).truncate(true);
+    Ok(options.mode(PRIVATE_MODE).buffered_open(path).await?)
 }
 
 /// Opens an existing file for writing. `BufferedFile::create` would truncate it, and `BufferedFile::open` is read-only.

@@ -1,7 +1,7 @@
 //! Compresses the files of closed segments.
 
 use crate::glommio_host::page_cache;
-use kevy_log::fs::{original_length, sync_directory};
+use kevy_log::fs::{create_private, original_length, sync_directory};
 use kevy_log::history::{Form, Name};
 use kevy_log::{TEMPORARY_SUFFIX, compressed};
 use std::fs::{self, File};
@@ -55,7 +55,7 @@ pub(super) fn write_copy(
         return Ok(false);
     }
     source.rewind()?;
-    let (length, mut target) = (source.metadata()?.len(), File::create(&copy)?);
+    let (length, mut target) = (source.metadata()?.len(), create_private(&copy)?);
     let fill = |block: &mut [u8]| {
         if is_wanted() && source.metadata()?.nlink() > 0 {
             source.read_exact(block)

@@ -2,10 +2,10 @@
 
 use crate::startup::StartError;
 use crate::transfer::TransferError;
-use kevy_log::fs::LOCK_FILE;
+use kevy_log::fs::{LOCK_FILE, create_private};
 use kevy_log::{LAYOUT_FILE, TEMPORARY_SUFFIX, is_shard_file};
 use kevy_node::durability::UNFINISHED_FILE as MARKER_FILE;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -67,7 +67,7 @@ pub(super) fn make<T>(
     directory: &Path,
     write: impl FnOnce() -> Result<T, TransferError>,
 ) -> Result<T, TransferError> {
-    File::create(directory.join(MARKER_FILE))
+    create_private(&directory.join(MARKER_FILE))
         .and_then(|marker| marker.sync_all())
         .and_then(|()| remove_data(directory))
         .map_err(fault(directory))?;

@@ -3,6 +3,7 @@
 mod crashes;
 mod damage;
 mod durability;
+mod permissions;
 mod preallocation;
 mod restarts;
 mod slow_disk;

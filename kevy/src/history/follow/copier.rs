@@ -6,7 +6,7 @@ use crate::history::remote::Remote;
 use crate::history::source::{Source, TRACK_PREFIX, tracks};
 use crate::history::{Outcome, time};
 use kevy_log::at_once;
-use kevy_log::fs::{FileDisk, sync_directory};
+use kevy_log::fs::{FileDisk, create_private_directory, sync_directory};
 use kevy_log::history::{Followed, Form, Head, Listing, Track};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -98,7 +98,7 @@ impl Copier {
 
     fn begin_track(&mut self, head: Head, snapshot: u64) -> Outcome<()> {
         let unfinished = clear_unfinished(&self.directory)?;
-        fs::create_dir(&unfinished)?;
+        create_private_directory(&unfinished)?;
         let track = match at_once(Track::begin(
             &mut FileDisk::new(&unfinished),
             &mut self.remote,

@@ -2,6 +2,7 @@
 
 use crate::history::Outcome;
 use bytes::BytesMut;
+use kevy_log::fs::private_options;
 use kevy_proto::resp::encode_request;
 use std::fs::File;
 use std::io::Write;
@@ -34,7 +35,8 @@ impl Saved {
                     self.path.display()
                 )
             };
-            self.file = Some(File::create_new(&self.path).map_err(explain)?);
+            let file = private_options().create_new(true).open(&self.path);
+            self.file = Some(file.map_err(explain)?);
         }
         Ok(())
     }
