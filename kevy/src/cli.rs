@@ -4,6 +4,7 @@
 
 mod flags;
 mod manual;
+mod passwords;
 
 use crate::analyze::Analyze;
 use crate::backup::Backup;
@@ -169,7 +170,9 @@ const CONFIG_MAX_BYTES: u64 = 1 << 20;
 
 /// Reads the command line, the environment and the configuration file. Runs `check-config`, `completions` and `man` directly.
 pub(crate) fn task() -> Task {
-    let line = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let words: Vec<_> = std::env::args_os().collect();
+    passwords::hide(&words);
+    let line = parse(words).unwrap_or_else(|error| error.exit());
     let file = line.file.or(line.config);
     let is_plain = file.is_none() && line.directives.0.is_empty();
     let checked = match line.command {

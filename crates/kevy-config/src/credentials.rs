@@ -11,6 +11,10 @@ use toml_edit::Value;
 pub(crate) const NAMES: [[&str; 2]; 2] =
     [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
 pub(super) const SECTION: &str = "replication";
+/// The names of the password setting.
+pub const PASSWORD_NAMES: [&str; 2] = NAMES[0];
+/// What clients see in place of a secret.
+const REDACTED: &[u8] = b"(redacted)";
 
 /// The password and user for logging in to a Redis or Valkey primary. An empty value means unset.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -28,11 +32,7 @@ pub fn redacted(args: Args<'_>, at: usize) -> &[u8] {
     let is_secret = (at > 0 && is(0, b"auth"))
         || (at > 2 && is(0, b"hello") && (is(at - 1, b"auth") || is(at - 2, b"auth")))
         || (at > 2 && is(0, b"config") && position(args.at(at - 1)).is_some());
-    if is_secret {
-        b"(redacted)"
-    } else {
-        args.at(at)
-    }
+    if is_secret { REDACTED } else { args.at(at) }
 }
 
 impl Credentials {
@@ -46,10 +46,15 @@ impl Credentials {
         &self.0[1]
     }
 
-    /// Each name with its value.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
-        let all = NAMES.iter().zip(&self.0);
-        all.flat_map(|(names, value)| names.map(|name| (name, &value[..])))
+    /// Each name with its value for `CONFIG GET`. Clients need no password for kevy, so they learn only whether one is set.
+    pub(crate) fn shown(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+        let password = if self.password().is_empty() {
+            b""
+        } else {
+            REDACTED
+        };
+        let all = NAMES.iter().zip([password, self.user()]);
+        all.flat_map(|(names, value)| names.map(|name| (name, value)))
     }
 
     /// Sets the password or the user. Returns false if `name` is not in [`NAMES`].
@@ -69,7 +74,10 @@ impl Credentials {
             if core::mem::replace(&mut seen[at], true) {
                 return Err(failed(NAMES[at][0], "duplicate parameter"));
             }
-            self.0[at] = value.to_vec();
+            // A tool that sets again what `CONFIG GET` has given it must not destroy the password.
+            if value != REDACTED {
+                self.0[at] = value.to_vec();
+            }
             arguments.drain(next..next + 2);
         }
         Ok(seen.contains(&true))

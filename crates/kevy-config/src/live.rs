@@ -9,7 +9,7 @@ use crate::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
 
 impl Settings {
-    /// The names and values that `CONFIG GET` replies with. `matches(pattern, name)` is the glob match of `KEYS`. A password may be any bytes.
+    /// The names and values that `CONFIG GET` replies with. `matches(pattern, name)` is the glob match of `KEYS`. A user name may be any bytes.
     pub fn config_get(
         &self,
         patterns: &[&[u8]],
@@ -23,7 +23,7 @@ impl Settings {
         let secrets = self
             .replication
             .credentials
-            .iter()
+            .shown()
             .filter(|(name, _)| is_wanted(name));
         let mut in_force = self.clone();
         in_force.persistence.appendfsync = Some(self.persistence.fsync());

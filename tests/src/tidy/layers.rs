@@ -264,6 +264,7 @@ const IMPURE_FILES: &[&str] = &[
     "crates/kevy-replicate/src/client.rs",
     "crates/kevy-replicate/src/names.rs",
     "crates/kevy-log/src/fs.rs",
+    "crates/kevy-log/src/fs/access.rs",
     "crates/kevy-lua/build/main.rs",
 ];
 
@@ -376,6 +377,7 @@ const UNSAFE_LEAVES: &[&str] = &[
     "crates/kevy-engine/src/raw/",
     "crates/kevy-lua/src/ffi/",
     "crates/kevy-node/src/compression/trainer.rs",
+    "kevy/src/cli/passwords.rs",
     "kevy/src/glommio_host/priority.rs",
     "kevy/src/memory/allocator.rs",
     "kevy/src/memory/shared_heap.rs",

@@ -4,6 +4,7 @@ mod copies;
 mod documents;
 mod groups;
 mod late_fields;
+mod passwords;
 
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::contents::{assert_same, fill, run, state};
@@ -150,34 +151,6 @@ fn a_cut_link_continues_in_its_database_also_under_a_new_id() {
     await_replica(&mut primary);
     assert_eq!(field(&mut primary, "sync_full"), "1");
     assert_same_databases(&mut kevy.connect(), &mut primary);
-}
-
-#[test]
-fn a_password_is_needed_and_never_logged() {
-    let (redis, mut primary) = redis(&[]);
-    run_all(
-        &mut primary,
-        "SET k v; ACL SETUSER mover on >sesame +psync +replconf; CONFIG SET requirepass other",
-    );
-    let mut kevy = Node::primary(2, "");
-    let mut client = kevy.connect();
-    follow(&kevy, redis.port());
-    kevy.await_log("it wants a password (NOAUTH)", 1);
-    run(&mut client, "CONFIG SET slowlog-log-slower-than 0");
-    run(&mut client, "CONFIG SET masterauth sesame");
-    kevy.await_log("WRONGPASS", 1);
-    assert!(kevy.info("master_link_error").contains("WRONGPASS"));
-    run(&mut client, "CONFIG SET masteruser mover");
-    kevy.await_info("master_link_status", "up");
-    assert_eq!(client.run("GET k"), Reply::bulk("v"));
-    let slow = client.run("SLOWLOG GET 100");
-    let words = slow
-        .items()
-        .iter()
-        .flat_map(|entry| entry.items()[3].items());
-    let words: Vec<String> = words.map(Reply::text).collect();
-    assert!(words.join(" ").contains("masterauth (redacted)"));
-    assert!(!(kevy.log() + &client.run("INFO everything").text()).contains("sesame"));
 }
 
 #[test]

@@ -38,11 +38,14 @@ pub struct Process {
 }
 
 /// Reads the configuration file, passes its text to `edit`, and replaces the file with the result. After a crash the
-/// file has either the old or the new text.
+/// file has either the old or the new text. If that `has_password`, the file must not be readable by every user.
 ///
 /// If `edit` or the file system fails, the error is returned and the file is unchanged.
-pub(crate) type RewriteConfig =
-    fn(path: &str, edit: &dyn Fn(&str) -> Result<String, String>) -> std::io::Result<()>;
+pub(crate) type RewriteConfig = fn(
+    path: &str,
+    has_password: bool,
+    edit: &dyn Fn(&str) -> Result<String, String>,
+) -> std::io::Result<()>;
 
 /// The resource usage of the process. A field is zero if the operating system does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

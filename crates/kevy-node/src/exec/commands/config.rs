@@ -191,7 +191,11 @@ fn rewrite_file(shard: &Shard) -> Result<(), ErrorReply> {
         ));
     };
     let all = shard.settings_with_role();
-    rewrite(&process.config_file, &|text| all.rewritten(text)).map_err(|error| {
+    let has_password = !all.replication.credentials.password().is_empty();
+    rewrite(&process.config_file, has_password, &|text| {
+        all.rewritten(text)
+    })
+    .map_err(|error| {
         tracing::error!("CONFIG REWRITE failed: {error}");
         ErrorReply::Other(format!("ERR Rewriting config file: {error}").into())
     })
