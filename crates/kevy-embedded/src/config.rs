@@ -252,7 +252,8 @@ impl Config {
     }
 
     /// Sets when the log is automatically replaced by a snapshot: once it has at least `min_bytes`, and has
-    /// grown by `percentage` of the last snapshot's size. The defaults are 64 MiB and 100 %.
+    /// grown by `percentage` of the last snapshot's size. The defaults are 64 MiB and 100 %. Unless `percentage` is 0, a
+    /// snapshot also follows a write within an hour, so that deleted values leave the files.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};

@@ -12,6 +12,7 @@ mod archiving;
 mod backoff;
 mod confirming;
 mod endings;
+mod erasing;
 mod health;
 mod long_entries;
 mod noting;
@@ -89,6 +90,7 @@ pub struct Journal {
     is_removing: bool,
     pin: pinning::Pin,
     retention: retention::Retention,
+    unsaved: erasing::Unsaved,
     notes: Notes,
     /// The last disk error, until a retry succeeds.
     fault: Option<DiskFault>,
@@ -185,6 +187,7 @@ impl Journal {
             is_removing: false,
             pin: pinning::Pin::default(),
             retention: retention::Retention::default(),
+            unsaved: erasing::Unsaved::default(),
             notes: Notes::default(),
             fault: None,
             health: health::Health::default(),

@@ -26,6 +26,7 @@ use kevy_proto::log::{
     is_preallocated, judge_fault,
 };
 use kevy_proto::replication::Position;
+use kevy_proto::time::UnixMillis;
 use std::sync::Arc;
 
 /// How much is read at once.
@@ -55,6 +56,8 @@ pub struct Loader {
     snapshot_bytes: u64,
     /// How much longer the snapshot would be without compression.
     pub(crate) saved_bytes: u64,
+    /// The position and the time of the first write after the snapshot.
+    pub(crate) first_write: Option<(u64, UnixMillis)>,
     /// If the snapshot was written with this many shards, its blocks are yielded still compressed, so that each shard can decompress its
     /// own. See [`Loader::leave_blocks_to`].
     stores: u16,
@@ -106,6 +109,7 @@ impl Loader {
             notes: Notes::default(),
             snapshot_bytes: 0,
             saved_bytes: 0,
+            first_write: None,
             stores: 0,
             snapshot_keys: None,
             read_bytes: 0,

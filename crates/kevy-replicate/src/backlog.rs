@@ -1,8 +1,11 @@
 //! The newest entries of a stream, in a bounded number of bytes.
 
+use crate::Ageing;
 use bytes::Bytes;
 use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::replication::{Epoch, MAX_ENTRY_BYTES};
+use kevy_proto::time::UnixMillis;
+use std::time::Duration;
 
 /// The memory that is counted for each entry in addition to its payload.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -19,6 +22,7 @@ pub struct Backlog {
     /// `(offset, bytes)`: to keep the entries from that offset on for a running full sync, the backlog may exceed its limit by that many
     /// bytes.
     reserve: Option<(u64, usize)>,
+    ageing: Ageing,
 }
 
 /// An entry in the backlog.
@@ -38,6 +42,7 @@ impl Backlog {
             last_offset,
             held_bytes: 0,
             reserve: None,
+            ageing: Ageing::default(),
             limit_bytes,
         }
     }
@@ -66,6 +71,12 @@ impl Backlog {
         while self.first_offset() <= offset.min(self.last_offset) {
             self.pop();
         }
+    }
+
+    /// Drops the entries that are [too old](Ageing), but none after the offset `sent`.
+    pub(crate) fn expire(&mut self, period: Duration, now: UnixMillis, sent: u64) {
+        let expired = self.ageing.advance(self.last_offset, period, now);
+        self.trim(expired.min(sent));
     }
 
     fn pop(&mut self) {

@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+mod ageing;
 mod backlog;
 mod backoff;
 pub mod client;
@@ -28,6 +29,7 @@ mod sink;
 mod source;
 pub mod wire;
 
+pub use ageing::Ageing;
 pub use backlog::Backlog;
 pub use backoff::Backoff;
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};

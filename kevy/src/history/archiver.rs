@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// The interval between checks of file ages and free disk space.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Under a short `history-seconds`, there are this many checks in that time.
+const LOOKS_PER_PERIOD: u32 = 4;
 /// The maximum number of threads that compress log segments. Together they are about as fast as a disk.
 const MOST_THREADS: usize = 4;
 /// The delay before compression continues after a failure.
@@ -88,8 +90,9 @@ impl Work {
             );
             let is_busy = self.archive.is_log_busy();
             let summary = self.archive.summary();
-            let is_idle =
-                trimmed.is_ok() && (summary.bytes, summary.shortfall) == (0, None) && !is_busy;
+            let is_empty =
+                (summary.bytes, summary.shortfall, summary.backlog_start) == (0, None, None);
+            let is_idle = trimmed.is_ok() && is_empty && !is_busy;
             match trimmed {
                 Ok(_) if is_busy => {}
                 Ok(segments) => self.begin_compressing(segments, journals, &mut tried),
@@ -99,7 +102,9 @@ impl Work {
                 }
                 Err(_) => {}
             }
-            _ = woken.recv_timeout(if is_idle { Duration::MAX } else { LOOK_EVERY });
+            let period = self.archive.erasure_period().unwrap_or(Duration::MAX);
+            let pause = LOOK_EVERY.min(period / LOOKS_PER_PERIOD);
+            _ = woken.recv_timeout(if is_idle { Duration::MAX } else { pause });
         }
     }
 

@@ -1,6 +1,7 @@
 //! Going back to an earlier time, from a data directory and from a backup that follows.
 
 mod copies;
+mod erasure;
 mod tracks;
 mod undo;
 mod undo_model;
@@ -265,28 +266,6 @@ fn the_history_is_compressed_and_goes_when_it_is_too_large_or_turned_off() {
         .unwrap();
         assert_eq!(log(server.directory(), &[]), "");
     }
-}
-
-#[test]
-fn a_backup_names_a_switch_of_the_log_as_a_cause_of_its_gap() {
-    let (server, home) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
-    let (mut client, backup) = (server.connect(), home.path().join("backup"));
-    let follower = follow(&backup, server.port(), &[]);
-    poll(|| follower.stderr().contains("began").then_some(())).unwrap();
-    for line in [
-        "CONFIG SET appendonly no",
-        "SET unlogged 1",
-        "CONFIG SET appendonly yes",
-    ] {
-        assert_eq!(client.run(line), Reply::ok());
-    }
-    poll(|| (follower.stderr().matches("began").count() == 2).then_some(())).unwrap();
-    assert!(
-        follower
-            .stderr()
-            .contains("Its log was switched off and on")
-    );
-    assert_eq!(keys(&restored(&backup, &["--until", "latest"])), "unlogged");
 }
 
 #[test]

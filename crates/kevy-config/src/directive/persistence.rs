@@ -43,7 +43,7 @@ pub(super) static ROWS: &[Directive] = &[
             unit: " percent",
             field: number!(persistence.auto_aof_rewrite_percentage: u32),
         },
-        about: "A snapshot replaces the log when the log has grown by this percentage of the last snapshot's size. 0: never.",
+        about: "A snapshot replaces the log when the log has grown by this percentage of the last snapshot's size. 0: not for its size.",
         ..ROW
     },
     Directive {
@@ -130,7 +130,7 @@ pub(super) static ROWS: &[Directive] = &[
             unit: "seconds",
             field: number!(persistence.history_seconds: u64),
         },
-        about: "How far back `kevy undo` and `kevy restore` can go. Superseded snapshots and segments stay on disk for that, with deleted data. 0: none do.",
+        about: "How far back `kevy undo` and `kevy restore` can go. Deleted values are gone within three times this. 0: no history, and they are gone within three hours.",
         ..ROW
     },
     Directive {

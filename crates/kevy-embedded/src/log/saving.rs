@@ -7,6 +7,7 @@ use crate::shard::{Shard, Walk};
 use crate::{KevyError, KevyResult};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
+use kevy_log::history::ERASURE_PERIOD;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Instant;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -125,12 +126,18 @@ impl Saver {
     pub(super) fn drive(&mut self, core: &Core, log: &Log) -> Saving {
         let (config, now) = (&core.config, log.clock.monotonic());
         let mut state = log.lock();
+        // Without a snapshot, deleted values would stay in the files of a quiet store for ever.
+        let is_old = config.rewrite_percentage > 0
+            && state
+                .journal
+                .has_write_older_than(ERASURE_PERIOD, log.clock.now().unix);
         let journal = &state.journal;
         let is_running = journal.has_snapshot();
         let may_begin = journal.may_begin_snapshot() && journal.has_prepared_segment();
         let is_due = !is_running
             && journal.allows_automatic_snapshot(now)
-            && journal.needs_rewrite(config.rewrite_percentage, config.rewrite_min_bytes);
+            && (is_old
+                || journal.needs_rewrite(config.rewrite_percentage, config.rewrite_min_bytes));
         state.snapshots.is_wanted |= is_due;
         let is_wanted = state.snapshots.is_wanted && !log.is_stopping.load(Ordering::Relaxed);
         state.journal.reserve_segment(is_wanted && !is_running);

@@ -8,6 +8,7 @@ use crate::listener::Listener;
 use crate::socket::{self, EVENTS, Socket};
 use bytes::Bytes;
 use kevy_log::fs::FileDisk;
+use kevy_log::history::ERASURE_PERIOD;
 use kevy_member::group::Member as Machine;
 use kevy_member::{Action, Durability, LinkId};
 use kevy_proto::time::Instant;
@@ -129,6 +130,7 @@ impl Host {
         {
             machine.handle_flushed(kind, number);
         }
+        machine.expire_backlogs(ERASURE_PERIOD, core.clock.now().unix);
         machine.drive(member.policy, now());
         let mut is_due = false;
         while let Some(action) = machine.poll_action() {

@@ -8,6 +8,7 @@ use super::{Stream, Writer};
 use crate::core::{Core, lock};
 use crate::listener::Listener;
 use crate::socket::{self, CLOSE_TIMEOUT, EVENTS, Socket};
+use kevy_log::history::ERASURE_PERIOD;
 use kevy_proto::time::Instant;
 use kevy_replicate::{LinkId, SourceEvent};
 use mio::{Events, Poll, Token};
@@ -27,6 +28,9 @@ const ROOM_BYTES: usize = 64 * 1024;
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long accepting pauses after a failure, such as a lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often the age of the backlog is checked while nothing happens.
+const AGE_CHECK: Duration = Duration::from_secs(1);
 
 /// The state of the thread that serves replicas.
 #[derive(Debug)]
@@ -124,6 +128,7 @@ impl Host {
             self.full_sync.deadline(&stream.source, now),
             self.ends_at,
             self.accepts_at,
+            (stream.source.backlog().held_bytes() > 0).then(|| now + AGE_CHECK),
         ];
         let next = told.chain(others.into_iter().flatten()).min();
         next.map(|at| at.saturating_since(now))
@@ -133,6 +138,9 @@ impl Host {
         {
             let mut stream = lock(&writer.stream);
             stream.is_asleep = false;
+            stream
+                .source
+                .expire_backlog(ERASURE_PERIOD, core.clock.now().unix);
             if stream.source.deadline().is_some_and(|at| at <= now) {
                 stream.source.handle_timeout(now);
             }

@@ -1,5 +1,6 @@
 //! Tests the replication backlog on an in-memory disk, across snapshots, restarts and disk errors.
 
+mod ages;
 mod notes;
 
 use crate::memory_disk::MemoryDisk;

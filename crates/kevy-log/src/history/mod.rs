@@ -24,7 +24,7 @@ pub(crate) use files::empty_snapshot;
 pub use files::{Form, Listing, Name, adopt_superseded, is_kept};
 pub use restore::{State, restore, verify_snapshots};
 pub use retention::{Archive, CompressedCopy, Summary};
-pub use selection::{Limits, Shortfall, Space};
+pub use selection::{ERASURE_PERIOD, Limits, Shortfall, Space};
 pub use tail::{Logged, Step, Tail};
 pub use timeline::{Cut, Moment, Records, Timeline, Visit};
 pub use track::{Followed, Head, Track};

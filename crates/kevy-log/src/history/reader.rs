@@ -5,8 +5,8 @@ use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, DiskAction, FRAME_BYTES, LoadFault, LoadReason, PIECE_BYTES};
 use bytes::{Buf, BytesMut};
 use kevy_proto::log::{
-    FRAME_HEADER_BYTES, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
-    decode_frame, is_preallocated, judge_fault,
+    Entries, Entry, FRAME_HEADER_BYTES, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader,
+    Verdict, decode_frame, is_preallocated, judge_fault,
 };
 use std::io::ErrorKind;
 
@@ -180,6 +180,17 @@ impl FrameReader {
             time,
             ..Stamp::default()
         }))
+    }
+
+    /// Reads up to the first frame with a write, and returns its time.
+    pub(super) async fn first_write_time(&mut self, disk: &mut impl Disk) -> Option<u64> {
+        while let Some(frame) = self.next(disk).await.ok()? {
+            let mut entries = Entries::of(frame.entries).flatten();
+            if entries.any(|entry| matches!(entry, Entry::Effects(_) | Entry::Piece(_))) {
+                return Some(frame.time());
+            }
+        }
+        None
     }
 
     /// Builds an error with the file's name and the offset of the current frame.

@@ -1,5 +1,6 @@
 //! Deletes the history's files that are beyond its [limits](super::selection).
 
+use super::reader::FrameReader;
 use super::selection::{File, awaits_compression, history_bytes, select};
 use super::{Form, Limits, Listing, Name, Shortfall, Space};
 use crate::compressed::LEAST_LIVE_BYTES;
@@ -8,6 +9,7 @@ use crate::{DirectoryFault, Disk, DiskAction};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// A segment that is in use is compressed only while the disk has room for this many copies of it.
 const ROOM_FACTOR: u64 = 8;
@@ -23,6 +25,8 @@ pub struct Summary {
     pub bytes: u64,
     /// Why the history does not reach back as far as it should, if files were removed early.
     pub shortfall: Option<Shortfall>,
+    /// The number of the oldest segment that is young enough for the backlog. `None` if no superseded segment can become too old.
+    pub backlog_start: Option<u64>,
 }
 
 /// The state shared between a journal and the thread that deletes old history files.
@@ -93,6 +97,11 @@ impl Archive {
         self.lock().summary
     }
 
+    /// The [erasure period](Limits::erasure_period) of the current limits.
+    pub fn erasure_period(&self) -> Option<Duration> {
+        self.lock().limits?.erasure_period()
+    }
+
     /// How many journals have used this archive. `CONFIG SET appendonly yes` starts another one.
     pub fn journals(&self) -> u64 {
         self.lock().journals
@@ -157,20 +166,8 @@ impl Archive {
         else {
             return Ok(Vec::new());
         };
-        let (listing, mut files) = (Listing::read(disk).await?, Vec::new());
-        for (index, &name) in listing.names.iter().enumerate() {
-            let is_base = !name.is_segment || (index == 0 && listing.begins_empty);
-            let stamp = if is_base {
-                Some(listing.stamp_at(disk, index).await)
-            } else {
-                None
-            };
-            files.push(File {
-                name,
-                bytes: size_of(&name.to_string()),
-                stamp,
-            });
-        }
+        let listing = Listing::read(disk).await?;
+        let files = describe(disk, &listing, size_of).await;
         let (kept, shortfall) = select(
             &files,
             limits,
@@ -190,6 +187,7 @@ impl Archive {
         {
             perform(disk, &name.to_string(), DiskAction::Remove).await?;
         }
+        let backlog_start = backlog_start(disk, &files, limits, now).await;
         let mut shared = self.lock();
         shared.needs_room &= !needs_room;
         let oldest = kept.first().and_then(|file| file.stamp);
@@ -215,6 +213,7 @@ impl Archive {
                 .find(|file| !file.name.is_segment)
                 .map_or(0, |file| file.name.number),
             bytes: history_bytes(&kept),
+            backlog_start,
         };
         let live = worth_compressing(&files, space.free_bytes);
         let superseded = kept.iter().filter(|file| awaits_compression(file.name));
@@ -226,6 +225,57 @@ impl fmt::Debug for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shared.fmt(f)
     }
+}
+
+/// The listed files with their sizes, and with the stamps of those from which a restore can begin.
+async fn describe(
+    disk: &mut impl Disk,
+    listing: &Listing,
+    size_of: impl Fn(&str) -> u64,
+) -> Vec<File> {
+    let mut files = Vec::new();
+    for (index, &name) in listing.names.iter().enumerate() {
+        let is_base = !name.is_segment || (index == 0 && listing.begins_empty);
+        let stamp = if is_base {
+            Some(listing.stamp_at(disk, index).await)
+        } else {
+            None
+        };
+        files.push(File {
+            name,
+            bytes: size_of(&name.to_string()),
+            stamp,
+        });
+    }
+    files
+}
+
+/// Finds [`Summary::backlog_start`]. A segment is too old two erasure periods after its first write. The times are read from the files,
+/// so that a restart does not make them young again.
+async fn backlog_start(
+    disk: &mut impl Disk,
+    files: &[File],
+    limits: Limits,
+    now: u64,
+) -> Option<u64> {
+    let snapshot = files.iter().rposition(|file| file.stamp.is_some())?;
+    let names = files[..snapshot].iter().map(|file| file.name);
+    let superseded: Vec<_> = names
+        .filter(|name| name.is_segment && name.form == Form::Live)
+        .collect();
+    let mut start = superseded.first()?.number;
+    let oldest = now.saturating_sub(2 * limits.erasure_period()?.as_millis() as u64);
+    for name in superseded {
+        let Ok(mut reader) = FrameReader::open(disk, name).await else {
+            continue;
+        };
+        match reader.first_write_time(disk).await {
+            Some(time) if time > oldest => break,
+            Some(_) => start = name.number + 1,
+            None => {}
+        }
+    }
+    Some(start)
 }
 
 /// Selects the segments to compress among those that recovery or replicas still need. They must be closed and long, but small compared

@@ -2,6 +2,10 @@
 
 use super::{Form, Name, Stamp};
 use crate::SEGMENT_BYTES;
+use std::time::Duration;
+
+/// The [erasure period](Limits::erasure_period) where there is no history.
+pub const ERASURE_PERIOD: Duration = Duration::from_hours(1);
 
 /// Unless its size is configured, the history takes at most this part of the space that is free without it.
 const PART_OF_FREE_SPACE: u64 = 4;
@@ -52,6 +56,15 @@ pub(super) struct File {
 }
 
 impl Limits {
+    /// A deleted value is gone within three of these periods. A snapshot follows a write within one, the history keeps the earlier
+    /// files for another, and a backlog keeps an entry for at most two. `None` while the history is pinned.
+    pub fn erasure_period(self) -> Option<Duration> {
+        match self.seconds {
+            0 => Some(ERASURE_PERIOD),
+            seconds => (!self.is_pinned).then(|| Duration::from_secs(seconds)),
+        }
+    }
+
     /// The time back to which the history should reach at `now`, in Unix milliseconds.
     pub(super) fn earliest(self, now: u64) -> u64 {
         now.saturating_sub(self.seconds.saturating_mul(1000))

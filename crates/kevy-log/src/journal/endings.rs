@@ -171,6 +171,10 @@ impl Journal {
         if let Some(old) = old.snapshot {
             self.remove_unless_pinned(self.config.files.snapshot(manifest.shard, old.number));
         }
+        // The archive watches the age of superseded segments. If a file goes, the end of that operation wakes it.
+        if let Some(archive) = self.archive.as_ref().filter(|_| self.unneeded.is_empty()) {
+            archive.wake();
+        }
         JournalEvent::SnapshotAdopted
     }
 

@@ -27,6 +27,7 @@ impl Journal {
         let mut journal =
             Self::starting_at(config, policy, loader.end(), loader.snapshot_bytes(), now);
         journal.retention.index = loader.backlog_index();
+        journal.unsaved.first = loader.first_write;
         journal.saved_bytes = loader.saved_bytes;
         journal.notes.copies = loader.copies().cloned();
         let snapshot = journal.config.manifest.segments.0;

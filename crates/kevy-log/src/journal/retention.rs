@@ -39,6 +39,7 @@ impl Journal {
         if self.notes.pending.is_none() {
             self.offer_seek_point();
         }
+        self.unsaved.last = Some(self.writer.end());
         self.notes.count_entry();
         self.retention.index.count_entry();
     }
@@ -113,9 +114,7 @@ impl Journal {
             "The disk is full: removing {} bytes of old segments that were kept for replicas. Free some space",
             self.superseded_bytes()
         );
-        let first_live = self.config.manifest.segments.0;
-        self.retention.index.forget_before_segment(first_live);
-        self.release_segments();
+        self.forget_backlog_before_segment(self.config.manifest.segments.0);
         true
     }
 }
@@ -131,6 +130,11 @@ impl Journal {
             .first_keepable
             .max(self.retention.first_complete)
             <= self.config.manifest.segments.0
+    }
+
+    pub(super) fn forget_backlog_before_segment(&mut self, number: u64) {
+        self.retention.index.forget_before_segment(number);
+        self.release_segments();
     }
 
     pub(super) fn has_superseded(&self) -> bool {

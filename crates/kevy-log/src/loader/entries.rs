@@ -4,6 +4,7 @@ use super::Loader;
 use crate::{LoadFault, LoadReason};
 use kevy_proto::domain::Copies;
 use kevy_proto::log::{Entry, EntryFault, FileKind, Frame, Item, Requests};
+use kevy_proto::time::UnixMillis;
 
 impl Loader {
     /// Lets each shard decompress its own keys: if the snapshot was written with `stores` shards, its blocks are yielded still
@@ -71,6 +72,8 @@ impl Loader {
         self.index_entry(entry, in_log, is_skipped);
         if in_log && matches!(entry, Entry::Effects(_) | Entry::Part(..)) {
             self.notes.count_entry();
+            let time = UnixMillis(frame.time().cast_signed());
+            self.first_write.get_or_insert((frame.position, time));
         }
         match entry {
             Entry::Position(position) if !is_skipped => {

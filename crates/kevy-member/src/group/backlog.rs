@@ -12,7 +12,10 @@ use kevy_log::{BacklogReader, DiskOperation, DiskResult, DiskTask, Journal};
 use kevy_proto::domain::Position;
 use kevy_proto::log::{Requests, SCOPED, Scoped, push_encoded_effects, push_request, split_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
+use kevy_proto::time::UnixMillis;
+use kevy_replicate::Ageing;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 /// The maximum bytes of backlog in memory: per scope, and for all scopes together.
 const TAIL_BYTES: (usize, usize) = (4 * 1024 * 1024, 16 * 1024 * 1024);
@@ -38,6 +41,7 @@ pub(super) struct Tail {
     /// A sparse index from offsets in the scope's replication stream to offsets in the shared log.
     index: VecDeque<(u64, u64)>,
     unindexed_bytes: usize,
+    ageing: Ageing,
 }
 
 /// The disk readers for connections that need records that are no longer in memory. They are served round-robin.
@@ -138,6 +142,18 @@ impl Tail {
             self.unindexed_bytes = 0;
         }
         self.records.push_back(record);
+    }
+
+    /// Drops the records that are [too old](Ageing), but none after the offset `sent`.
+    pub(super) fn expire(&mut self, period: Duration, now: UnixMillis, sent: u64) {
+        let last = self.records.back().map_or(0, |last| last.position.offset);
+        let expired = self.ageing.advance(last, period, now).min(sent);
+        while let Some(oldest) = self
+            .records
+            .pop_front_if(|oldest| oldest.position.offset <= expired)
+        {
+            self.bytes -= cost(&oldest.entry);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The clocks of a shard, and the primary's write lease.
 
 use super::Env;
+use kevy_log::history::Limits;
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::cell::RefCell;
 use std::fmt;
@@ -168,6 +169,21 @@ impl Env {
     /// Whether the shard stalled between its last two clock readings.
     pub(crate) fn has_just_stalled(&self) -> bool {
         self.time.stall.0 == self.now.monotonic
+    }
+
+    /// The limits of the history in the settings.
+    pub(crate) fn history_limits(&self) -> Limits {
+        let settings = &self.settings.persistence;
+        Limits {
+            seconds: settings.history_seconds,
+            bytes: settings.history_max_size,
+            is_pinned: settings.history_pinned,
+        }
+    }
+
+    /// See [`Limits::erasure_period`].
+    pub(crate) fn erasure_period(&self) -> Option<Duration> {
+        self.history_limits().erasure_period()
     }
 
     /// Returns `min_replicas_max_lag_ms`, extended by a recent stall, so that a slow local command does not count as replica lag.

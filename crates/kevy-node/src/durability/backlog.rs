@@ -49,6 +49,10 @@ impl Log {
         self.journal.forget_backlog_before(position);
     }
 
+    pub(crate) fn expire_backlog(&mut self) {
+        self.journal.expire_backlog();
+    }
+
     /// Trims the backlog of a standalone server, and drops it once no replica of the previous run could resume from it.
     /// The cron calls this.
     pub(crate) fn trim_unstreamed_backlog(&mut self, env: &Env) {

@@ -3,7 +3,7 @@
 use super::{Durability, Event, Log};
 use crate::base::{Caller, Env, Reply};
 use kevy_config::AppendFsync;
-use kevy_log::history::{Archive, Limits, Name, Summary};
+use kevy_log::history::{Archive, Name, Summary};
 use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -86,13 +86,7 @@ impl Durability {
     /// Passes the retention settings to the archive. Called by the cron.
     pub(crate) fn limit_history(&self, env: &Env) {
         if let Some(archive) = self.history.archive.as_ref().filter(|_| self.is_owner) {
-            let settings = &env.settings().persistence;
-            let limits = Limits {
-                seconds: settings.history_seconds,
-                bytes: settings.history_max_size,
-                is_pinned: settings.history_pinned,
-            };
-            archive.set_limits(self.has_files().then_some(limits));
+            archive.set_limits(self.has_files().then(|| env.history_limits()));
             // The retention thread computes the earliest restorable time, but cannot until a new log has its first frame. While that time
             // is unknown, wake the thread to try again.
             if self.has_files() && !self.is_starting() && archive.summary().oldest_time == 0 {

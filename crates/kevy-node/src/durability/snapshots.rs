@@ -291,7 +291,7 @@ impl Log {
         }
     }
 
-    /// Requests a snapshot if one of the save `points` or the log's size calls for one. `changes` is the total change count.
+    /// Requests a snapshot if one of the save `points`, the log's size or its age calls for one. `changes` is the total change count.
     /// `derived_bytes` is how much the commands logged since the last call would read from other keys when replayed.
     pub(super) fn want_snapshot_if_due(
         &mut self,
@@ -301,6 +301,8 @@ impl Log {
         derived_bytes: u64,
     ) {
         self.journal.count_derived_bytes(derived_bytes);
+        let period = env.erasure_period().unwrap_or(Duration::MAX);
+        let is_old = self.journal.has_write_older_than(period, env.now().unix);
         let report = self.save_report(env, changes);
         if self.snapshots.is_active()
             || !self.is_serving
@@ -317,9 +319,10 @@ impl Log {
             .any(|point| since >= point.seconds as i64 && report.changes_since >= point.changes);
         if is_due && report.changes_since > 0 {
             self.want_snapshot(SaveKind::Save, None);
-        } else if self
-            .journal
-            .needs_rewrite(percentage, settings.auto_aof_rewrite_min_size)
+        } else if is_old
+            || self
+                .journal
+                .needs_rewrite(percentage, settings.auto_aof_rewrite_min_size)
         {
             self.want_snapshot(SaveKind::Rewrite, None);
         }

@@ -36,6 +36,8 @@ pub(crate) struct SlowLog {
     /// Newest first.
     entries: VecDeque<(Ran, SlowRequest)>,
     next_id: u64,
+    /// The entries with a lower id have lost their arguments.
+    first_whole_id: u64,
     /// How many slow requests have run on a shard, and how many as jobs, since the statistics were reset.
     pub(crate) counts: [u64; 2],
 }
@@ -67,6 +69,22 @@ impl SlowLog {
 
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
+    }
+
+    /// Leaves only the command's name in the entries that are two erasure periods old, since the arguments may be deleted values.
+    pub(crate) fn erase_old_arguments(&mut self, period: Duration, now: UnixMillis) {
+        let whole =
+            (self.entries).partition_point(|(_, request)| request.id >= self.first_whole_id);
+        let oldest_first = self.entries.range_mut(..whole).rev();
+        for (_, request) in
+            oldest_first.take_while(|(_, request)| request.at.distance(now) >= 2 * period)
+        {
+            if request.arguments.len() > 1 {
+                request.arguments.truncate(1);
+                request.arguments.push(b"(redacted)".into());
+            }
+            self.first_whole_id = request.id + 1;
+        }
     }
 
     fn add(&mut self, ran: Ran, mut request: SlowRequest, max_len: u64) {
@@ -193,6 +211,37 @@ mod tests {
         assert_eq!((ids(&log), log.len()), (vec![5], 1));
         log.add(Ran::OnShard, request(9), 0);
         assert_eq!(log.len(), 0);
+    }
+
+    #[test]
+    fn old_entries_keep_only_the_name_of_their_command() {
+        let mut log = SlowLog::default();
+        for second in 0..3 {
+            let arguments = ["SET", "k", "v"].map(Vec::from).into();
+            let at = UnixMillis(second * 1000);
+            log.add(
+                Ran::OnShard,
+                SlowRequest {
+                    at,
+                    arguments,
+                    ..request(1)
+                },
+                9,
+            );
+        }
+        for (second, erased) in [(9, 0), (10, 1), (10, 1), (20, 3)] {
+            log.erase_old_arguments(Duration::from_secs(5), UnixMillis(second * 1000));
+            let lines: Vec<_> = log
+                .newest(9, None)
+                .iter()
+                .map(|it| it.arguments.join(&b' '))
+                .collect();
+            let expected = [
+                vec![&b"SET k v"[..]; 3 - erased],
+                vec![&b"SET (redacted)"[..]; erased],
+            ];
+            assert_eq!(lines, expected.concat());
+        }
     }
 
     /// Observed on redis-server 7.0.15.

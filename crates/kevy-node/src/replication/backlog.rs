@@ -6,8 +6,10 @@ use super::config::backlog_bytes;
 use crate::base::{Env, NodeEvent};
 use crate::durability::Log;
 use kevy_log::{BacklogRange, BacklogReader, DiskOperation, DiskResult};
+use kevy_proto::time::UnixMillis;
 use kevy_replicate::{LinkId, Logged};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The most bytes of entries that stay in memory, unless the newest alone is larger.
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
@@ -79,6 +81,12 @@ impl Replication {
             let source = &self.source;
             self.disk.readers.retain(|link, _| source.reads_log(*link));
         }
+    }
+
+    /// Drops the entries from memory that are too old. Returns whether a connected replica may need the old ones on disk.
+    pub(crate) fn expire_backlog(&mut self, period: Duration, now: UnixMillis) -> bool {
+        self.source.expire_backlog(period, now);
+        self.source.needs_log()
     }
 
     /// Tells the primary-side state machine which entries can be read from disk. Must be called before new

@@ -13,7 +13,7 @@ use kevy_member::group::{Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Notice, Policy};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
-use kevy_proto::time::Instant;
+use kevy_proto::time::{Instant, UnixMillis};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,6 +147,10 @@ impl Control {
         } else {
             self.deadline
         }
+    }
+
+    pub(crate) fn expire_backlogs(&mut self, period: Duration, now: UnixMillis) {
+        self.member.expire_backlogs(period, now);
     }
 
     pub(super) fn drive(&mut self, cx: &mut Context<'_>) {

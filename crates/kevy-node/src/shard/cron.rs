@@ -39,6 +39,7 @@ impl Shard {
         self.durability.pace_scrub(&self.env, self.cron_interval());
         self.durability.measure_growth(&self.env);
         self.durability.limit_history(&self.env);
+        self.erase_old_values();
         self.release_spare_batch();
         self.release_memory_if_due();
 
@@ -51,6 +52,23 @@ impl Shard {
         self.abandon_silent_writers();
         self.drive_pending_shutdown();
         self.advance_shutdown();
+    }
+
+    /// On shard 0: drops what is too old from the backlogs and the slow log, where clients could still read deleted values.
+    fn erase_old_values(&mut self) {
+        let Some(period) = self.env.erasure_period().filter(|_| self.env.id().0 == 0) else {
+            return;
+        };
+        let now = self.env.now().unix;
+        self.metrics.slow_log().erase_old_arguments(period, now);
+        if let Some(control) = self.scopes.as_mut().and_then(|scopes| scopes.control_mut()) {
+            control.expire_backlogs(period, now);
+        }
+        let replication = self.replication.as_deref_mut();
+        let needs_log = replication.is_some_and(|it| it.expire_backlog(period, now));
+        if !needs_log && let Some(mut log) = self.durability.own_log() {
+            log.expire_backlog();
+        }
     }
 
     fn look_after_store(&mut self) {

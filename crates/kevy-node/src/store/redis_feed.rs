@@ -134,6 +134,7 @@ fn lags(env: &Env) -> Lags {
         connected,
         settings.replication.replication_buffer_size.min(affordable),
     )
+    .away_for(env.erasure_period().unwrap_or(Duration::MAX))
 }
 
 impl OpenFeed {

@@ -6,9 +6,11 @@
 //! ```
 
 mod hello;
+mod lags;
 mod report;
 
 pub use hello::ReplicaHello;
+pub use lags::Lags;
 pub use report::ReplicaReport;
 
 use super::segment::{Segment, transaction};
@@ -23,8 +25,6 @@ use std::time::Duration;
 
 /// How many replicas may be connected.
 pub const MOST_REPLICAS: usize = 32;
-/// How long a disconnected replica can still get a partial resync: Redis's default `repl-backlog-ttl`.
-const AWAY_MAX: Duration = Duration::from_hours(1);
 /// Redis's default `repl-ping-replica-period`.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// After this long without writes, `REPLCONF GETACK` asks the replicas for their offsets. Unasked, they report only once a
@@ -34,20 +34,6 @@ const QUIET: Duration = Duration::from_millis(20);
 const REQUEST_BYTES: usize = 1024;
 /// The prefix of every replication ID that kevy issues. The next digit records whether the replica supports hash field expiry.
 const ID_PREFIX: &str = "6b657679";
-
-/// How far behind the stream's end a replica may be, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub struct Lags {
-    connected: u64,
-    away: u64,
-}
-
-impl Lags {
-    /// Sets the limits for a connected replica, and for a disconnected one that may resume later.
-    pub fn new(connected: u64, away: u64) -> Self {
-        Self { connected, away }
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -394,7 +380,7 @@ impl Feed {
         }
         self.replicas.retain(|replica| match replica.state {
             State::Away => {
-                self.end - replica.sent <= lags.away && now < replica.heard_at + AWAY_MAX
+                self.end - replica.sent <= lags.away && now < replica.heard_at + lags.away_for
             }
             State::Dumping | State::Loading | State::Streaming => {
                 self.end - replica.sent <= lags.connected

@@ -33,7 +33,7 @@ use bytes::Bytes;
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, HistoryId, Members};
-use kevy_proto::time::Instant;
+use kevy_proto::time::{Instant, UnixMillis};
 use link::{Link, LinkState};
 use slot::{Slot, SlotKey};
 use std::collections::{BTreeMap, VecDeque};
@@ -343,6 +343,28 @@ impl Source {
     pub fn set_backlog_bytes(&mut self, limit_bytes: usize) {
         self.backlog.set_limit_bytes(limit_bytes);
         self.drop_fallen();
+    }
+
+    /// Drops the entries from memory that are one to two `period`s old, since they may hold deleted values. Those that a connected
+    /// replica still needs stay, or a full sync that takes longer would never end. Call this regularly.
+    pub fn expire_backlog(&mut self, period: Duration, now: UnixMillis) {
+        self.backlog.expire(period, now, self.sent_to_all());
+    }
+
+    /// Whether a connected replica needs entries that are no longer in memory, or may come to while it gets a snapshot.
+    pub fn needs_log(&self) -> bool {
+        let is_loading = |link: &Link| matches!(link.state, LinkState::Loading { .. });
+        self.links.values().any(is_loading) || self.sent_to_all() < self.backlog.first_offset() - 1
+    }
+
+    /// The offset up to which no connected replica needs entries.
+    fn sent_to_all(&self) -> u64 {
+        let sent = self.links.values().filter_map(|link| match link.state {
+            LinkState::Loading { offset, .. } => Some(offset),
+            LinkState::Live => Some(link.next.saturating_sub(1)),
+            LinkState::Handshaking | LinkState::Waiting { .. } | LinkState::Closing => None,
+        });
+        sent.min().unwrap_or(u64::MAX)
     }
 
     /// The next event. Events must be drained after each call of `handle_*`, `append`, `lead` and the like.

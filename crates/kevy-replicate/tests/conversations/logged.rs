@@ -3,7 +3,9 @@
 use super::{A, B, at, entry, events, greet, said, source};
 use crate::world::effects;
 use kevy_proto::replication::{Epoch, Handshake};
+use kevy_proto::time::UnixMillis;
 use kevy_replicate::{LinkId, Logged, Source, SourceEvent};
+use std::time::Duration;
 
 const LINK: LinkId = LinkId(1);
 
@@ -90,4 +92,22 @@ fn the_backlog_on_disk_is_not_served_after_a_full_sync_has_replaced_the_data() {
     let mut source = logged_source();
     source.adopt(source.history().clone(), 10, true);
     assert_eq!(source.first_offset(), 11);
+}
+
+#[test]
+fn old_entries_leave_the_memory_once_no_connected_replica_needs_them() {
+    let mut source = logged_source();
+    source.set_backlog_bytes(1 << 20);
+    greet(&mut source, 1, &Handshake::new("r1", 0));
+    source.snapshot_begin(LINK, 10).unwrap();
+    source.append(effects(10, 0));
+    let expire = |source: &mut Source, hour: i64| {
+        source.expire_backlog(Duration::from_hours(1), UnixMillis(hour * 3_600_000));
+        (source.backlog().first_offset(), source.needs_log())
+    };
+    assert_eq!(expire(&mut source, 1), (10, true));
+    assert_eq!(expire(&mut source, 9), (11, true));
+    source.snapshot_end(LINK).unwrap();
+    said(&mut source, 1);
+    assert_eq!(expire(&mut source, 9), (12, false));
 }

@@ -239,3 +239,25 @@ fn indexes_are_not_restored_from_a_member_that_was_stalled() {
         .run("FT._LIST");
     assert_eq!(indexes.items().len(), 1);
 }
+
+#[test]
+fn a_backup_names_a_switch_of_the_log_as_a_cause_of_its_gap() {
+    let (server, home) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let (mut client, backup) = (server.connect(), home.path().join("backup"));
+    let follower = follow(&backup, server.port(), &[]);
+    poll(|| follower.stderr().contains("began").then_some(())).unwrap();
+    for line in [
+        "CONFIG SET appendonly no",
+        "SET unlogged 1",
+        "CONFIG SET appendonly yes",
+    ] {
+        assert_eq!(client.run(line), Reply::ok());
+    }
+    poll(|| (follower.stderr().matches("began").count() == 2).then_some(())).unwrap();
+    assert!(
+        follower
+            .stderr()
+            .contains("Its log was switched off and on")
+    );
+    assert_eq!(keys(&restored(&backup, &["--until", "latest"])), "unlogged");
+}

@@ -14,17 +14,18 @@ mod takeover;
 use super::context::Context;
 use super::heartbeats::Heartbeats;
 use super::scope::{Changes, Scope};
-use super::source::Source;
+use super::source::{Source, Subscriber};
 use super::{Host, Recovered};
 use crate::keys::Keys;
 use crate::{Action, Durability, KeepAlives, Policy};
 use files::Files;
 use kevy_elect::scope::{MoveReport, ScopeIndex, View};
 use kevy_proto::election::{Discovery, NodeId};
-use kevy_proto::time::{Instant, Now};
+use kevy_proto::time::{Instant, Now, UnixMillis};
 use start::Survey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The maximum number of passes over the components in one call of `drive`. Remaining events wait for the next call.
 const PASSES_PER_TURN: usize = 8;
@@ -160,6 +161,16 @@ impl Member {
         if had_news {
             self.announce();
             self.send_definitions();
+        }
+    }
+
+    /// Drops the records from memory that are one to two `period`s old, since they may hold deleted values. Those that a connected
+    /// follower still needs stay. Call this regularly.
+    pub fn expire_backlogs(&mut self, period: Duration, now: UnixMillis) {
+        for (scope, copy) in self.scopes.iter().zip(&mut self.cx.copies) {
+            let followers = scope.source().into_iter().flat_map(Source::subscribers);
+            let sent = followers.chain(scope.supply()).map(Subscriber::sent).min();
+            copy.tail.expire(period, now, sent.unwrap_or(u64::MAX));
         }
     }
 

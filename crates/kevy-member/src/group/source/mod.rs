@@ -133,7 +133,7 @@ impl Source {
         self.subscribers().map(lag).max().unwrap_or(0)
     }
 
-    fn subscribers(&self) -> impl Iterator<Item = &Subscriber> {
+    pub(super) fn subscribers(&self) -> impl Iterator<Item = &Subscriber> {
         self.followers
             .iter()
             .filter_map(|follower| follower.subscriber.as_ref())

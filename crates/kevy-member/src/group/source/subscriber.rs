@@ -121,6 +121,11 @@ impl Subscriber {
         (self.steps.wrapping_add(self.received), applied)
     }
 
+    /// The offset up to which this follower needs no records.
+    pub(in crate::group) fn sent(&self) -> u64 {
+        self.sent
+    }
+
     /// Returns the offset after which this follower needs the backlog in memory, and the most bytes to keep for it.
     pub(super) fn need(&self, backlog_bytes: usize) -> (u64, usize) {
         let reserve = if self.has_reserve {

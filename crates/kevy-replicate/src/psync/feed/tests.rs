@@ -175,3 +175,14 @@ fn commands_of_modules_go_only_to_replicas_known_to_have_them() {
     }
     assert_eq!(words(&mut feed, 2), "MULTI SELECT 0 BF.ADD f x EXEC");
 }
+
+#[test]
+fn the_stream_is_kept_for_a_replica_that_is_away_no_longer_than_the_erasure_period() {
+    let (mut feed, period) = (feed(), Duration::from_mins(1));
+    cut(&mut feed, ["0 DEL a", ""]).unwrap();
+    feed.handle_closed(1, NOW);
+    for (time, is_unused) in [(period / 2, false), (period, true)] {
+        feed.handle_time(Lags::new(1000, 200).away_for(period), NOW + time);
+        assert_eq!(feed.is_unused(), is_unused);
+    }
+}
