@@ -171,6 +171,7 @@ pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream, kind: Kind) {
 }
 
 pub(super) fn put_node(out: &mut Vec<u8>, base: StreamId, block: &Block) {
+    let block = block.without_deleted(base);
     let (live, deleted, elements) = block.node();
     let mut packed = listpack::Builder::new();
     packed.push_integer(live.into());

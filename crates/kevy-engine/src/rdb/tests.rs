@@ -383,3 +383,39 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_dump_of_a_stream_lacks_the_fields_and_values_of_its_deleted_entries() {
+    let removals = [
+        "XDEL k 1-1 2-1",
+        "XTRIM k MAXLEN 1",
+        "XTRIM k MINID 3",
+        "XTRIM k MAXLEN 0",
+    ];
+    for removal in removals {
+        let mut keyspace = Keyspace::new(1);
+        for command in [
+            "XADD k 1-1 secret 1",
+            "XADD k 2-1 f secret",
+            "XADD k 3-1 f 7",
+            removal,
+        ] {
+            line(&mut keyspace, command);
+        }
+        let (before, reply) = (shown(&mut keyspace), line(&mut keyspace, "DUMP k"));
+        assert!(
+            !reply.windows(6).any(|bytes| bytes == b"secret"),
+            "{removal}"
+        );
+        let start = reply.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+        let payload = &reply[start..reply.len() - 2];
+        let restored = run(
+            &mut keyspace,
+            &[b"RESTORE", b"k", b"0", payload, b"REPLACE"],
+        );
+        assert_eq!(
+            (&restored[..], shown(&mut keyspace)),
+            (&b"+OK\r\n"[..], before)
+        );
+    }
+}

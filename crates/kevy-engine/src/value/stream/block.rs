@@ -17,8 +17,9 @@ use crate::heap::{allocated, grow};
 use crate::mover::Mover;
 use crate::rdb::element::{self, Element, FRAME_BYTES};
 use crate::value::list::packed::listpack_entry_bytes;
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, RequestBuffer};
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -96,6 +97,30 @@ impl Block {
     /// remaining listpack elements.
     pub(crate) fn node(&self) -> (u32, u32, &[u8]) {
         (self.live, self.deleted, &self.bytes)
+    }
+
+    /// The block that begins at `base`, without the fields and values of its deleted entries, which no client may read.
+    pub(crate) fn without_deleted(&self, base: StreamId) -> Cow<'_, Self> {
+        if self.deleted == 0 {
+            return Cow::Borrowed(self);
+        }
+        let (mut kept, mut pairs) = (None, RequestBuffer::default());
+        for entry in self.walk(base).filter(|entry| !entry.deleted) {
+            pairs.clear();
+            for element in entry.elements() {
+                element.with_text(|text| pairs.push(text));
+            }
+            let block = kept.get_or_insert_with(|| Self::new(pairs.args()));
+            block.append(base, entry.id, pairs.args());
+        }
+        // A node must have an entry, so a blank one stands for those of a block that has only deleted ones.
+        Cow::Owned(kept.unwrap_or_else(|| {
+            let blank = RequestBuffer::from_slices([&b""[..]; 2]);
+            let mut block = Self::new(blank.args());
+            block.append(base, base, blank.args());
+            block.delete(block.entries_at as usize);
+            block
+        }))
     }
 
     /// Entries that are not deleted.
