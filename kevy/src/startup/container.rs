@@ -1,6 +1,7 @@
 //! The memory limits of the process's cgroup, and the `maxmemory` that follows from them.
 
 use kevy_config::Settings;
+use kevy_elect::scope::ScopeTable;
 use kevy_node::fitting_maxmemory;
 use std::collections::BTreeSet;
 use std::fs::read_to_string;
@@ -82,7 +83,7 @@ impl Container {
 /// How many times `maxmemory` the server may hold. With scopes, the keys of each writer and those under no scope count separately.
 fn budgets(settings: &Settings) -> u64 {
     let table = settings.scopes().ok().flatten();
-    let rows = table.iter().flat_map(|table| table.iter());
+    let rows = table.iter().flat_map(ScopeTable::iter);
     let writers: BTreeSet<_> = rows.map(|(_, scope)| scope.writer).collect();
     1 + writers.len() as u64
 }
