@@ -156,6 +156,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// What the shards themselves do wrong. `None` if the bug is in the simulated host or in the node's settings.
+    #[expect(clippy::too_many_lines, reason = "a line for each mutant")]
     pub(crate) fn mutation(self) -> Option<Mutation> {
         Some(match self {
             Self::Unordered | Self::ReorderedPipeline => Mutation::ReorderedPipeline,

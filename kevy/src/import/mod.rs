@@ -116,11 +116,11 @@ impl Import {
         for (path, is_last) in source.files() {
             loader.load(path, is_last, &mut progress)?;
         }
-        let loaded = loader.finish();
-        if self.refuses_truncated && loaded.report.torn_bytes > 0 {
+        let read = loader.finish();
+        if self.refuses_truncated && read.report.torn_bytes > 0 {
             return Err(TransferError::TruncationRefused(self.source.clone()));
         }
-        Ok(loaded)
+        Ok(read)
     }
 
     pub(crate) fn opener() -> Opener {

@@ -49,13 +49,9 @@ fn a_replica_keeps_what_its_primary_never_had() {
     write(&replica, "MSET a own b own");
     write(&replica, &follow);
     await_same(&primary, &replica);
-    let info = replica.connect().run("INFO persistence").text();
     let first = copies(&directory).remove(0);
     let name = first.file_name().expect("a name").to_string_lossy();
-    assert!(
-        info.contains(&format!("sync_last_copy_set_aside:{name}\r")),
-        "{info}"
-    );
+    assert_eq!(replica.info("sync_last_copy_set_aside"), name);
     replica.await_log(&name, 1);
     super::await_status(
         replica.port(),
