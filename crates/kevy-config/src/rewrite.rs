@@ -191,7 +191,7 @@ mod tests {
             assert_eq!(resolved(&text, &settings).unwrap(), settings, "{text}");
             row.kind.set(&mut all, &other_value(row)).unwrap();
         }
-        all.cluster.enabled = false;
+        (all.cluster.enabled, all.replication.replica_announced) = (false, true);
         all.replication.listen_port_base = 7000;
         all.cluster.elect_port_base = 7100;
         all.cluster.node_id = Some("a".into());

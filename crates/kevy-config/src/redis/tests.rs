@@ -152,8 +152,11 @@ fn a_redis_conf_converted_to_toml_gives_the_same_settings() {
         read("bind 127.0.0.1 -::1\ndbfilename 'a \"b\"'\nshutdown-timeout 3\nreplicaof h 1");
     let text = first.to_toml();
     assert!(text.contains("\n# threads = 0\n"), "{text}");
-    let second = resolve(&named("kevy.toml", &text)).unwrap();
-    assert_eq!(second.settings, first.settings);
+    let mut second = resolve(&named("kevy.toml", &text)).unwrap().settings;
+    // Only a `redis.conf` implies that Redis would not have loaded an append-only file.
+    assert_eq!(second.launch.redis_file, RedisFileChoice::Newer);
+    second.launch.redis_file = RedisFileChoice::NewerOrNone;
+    assert_eq!(second, first.settings);
 }
 
 #[test]
@@ -349,6 +352,8 @@ fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
             );
             let declines_saves = std::mem::take(&mut resolved.settings.launch.declines_saves);
             assert_eq!(declines_saves, name == "save");
+            let choice = std::mem::take(&mut resolved.settings.launch.redis_file);
+            assert_eq!(choice == RedisFileChoice::First, name == "appendonly");
             assert_eq!(resolved, defaults, "{name}");
         }
     }
