@@ -68,10 +68,9 @@ impl Shard {
         {
             return next;
         }
-        if self.scopes.is_some() && self.wait_for_scope(session, found, args) {
-            return Next::Wait;
-        }
-        if self.lacks_lease() && self.wait_for_lease(session, found, args) {
+        if (self.scopes.is_some() && self.wait_for_scope(session, found, args))
+            || (self.lacks_lease() && self.wait_for_lease(session, found, args))
+        {
             return Next::Wait;
         }
         if let Handler::Node(command) = found.handler
@@ -117,11 +116,7 @@ impl Shard {
             {
                 return Next::Wait;
             }
-            unit.asker = session.asker();
-            unit.no_touch = session.client.no_touch;
-            unit.accepts_stale_reads = session.client.readonly;
-            unit.scanned_store = self.scanned_store(session);
-            unit.is_node_local = self.is_node_local(session);
+            self.assign_unit(unit, session);
             if self.wait_for_job(unit, session, found, args) {
                 return Next::Wait;
             }
@@ -131,6 +126,16 @@ impl Shard {
             self.follow_earlier_mail(session, next);
         }
         next
+    }
+
+    /// Tells the unit on whose behalf it runs.
+    #[inline]
+    fn assign_unit(&self, unit: &mut Unit, session: &Session) {
+        unit.asker = session.asker();
+        unit.no_touch = session.client.no_touch;
+        unit.accepts_stale_reads = session.client.readonly;
+        unit.scanned_store = self.scanned_store(session);
+        unit.is_node_local = self.is_node_local(session);
     }
 
     /// Delivers pending messages and invalidations first. They must precede the next reply, and must not reach a
