@@ -4,6 +4,7 @@
 use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::parse::command_table::{Found, Handler};
+use crate::group::Group;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_member::{Lapse, is_read};
@@ -59,7 +60,12 @@ impl Shard {
     pub(in crate::exec) fn review_lease(&mut self) {
         let (now, election) = (self.env.now().monotonic, self.election.as_deref());
         let leads = election.is_some_and(|election| election.lease().covers(now));
-        self.exec.leased_reads.has_clients_of_primary |= leads;
+        if leads && !self.exec.leased_reads.has_clients_of_primary {
+            // Only a member that has named itself as the primary disconnects its clients later.
+            let view = self.shared.group.as_ref().map(Group::view);
+            self.exec.leased_reads.has_clients_of_primary =
+                view.is_some_and(|view| view.primary() == Some(view.own()));
+        }
         let lacks_lease = self.lacks_lease();
         self.exec.leased_reads.lapse.note(lacks_lease, now);
     }
