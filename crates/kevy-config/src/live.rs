@@ -2,8 +2,7 @@
 
 use super::constants::{CONSTANTS, Constant};
 use super::directive::Live;
-use super::redis::SAVE_POINTS;
-use super::save_points::parse_save_points;
+use super::save_points::REDIS_SAVE_POINTS;
 use super::value::Invalid;
 use crate::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
@@ -52,7 +51,7 @@ impl Settings {
             && persistence.save.is_empty()
             && !changed.launch.declines_saves
         {
-            persistence.save = parse_save_points(SAVE_POINTS).unwrap_or_default();
+            persistence.save.clone_from(&REDIS_SAVE_POINTS);
         }
         *self = changed;
         Ok(names)
@@ -221,6 +220,16 @@ mod tests {
         let arguments: Vec<&[u8]> = arguments.iter().map(|a| a.as_bytes()).collect();
         let mut settings = Settings::default();
         settings.config_set(&arguments).map(|_| settings)
+    }
+
+    #[test]
+    fn an_rdb_file_beside_the_log_has_the_save_points_of_redis_unless_save_is_set() {
+        let counts = [&["hz", "10"], &["save", "5 1"], &["save", ""]]
+            .map(|arguments| set(arguments).unwrap().dump_save_points().len());
+        assert_eq!(counts, [3, 1, 0]);
+        let mut without_log = Settings::default();
+        without_log.persistence.aof = false;
+        assert!(without_log.dump_save_points().is_empty());
     }
 
     fn get(settings: &Settings, patterns: &[&str]) -> Vec<(String, String)> {

@@ -1,6 +1,7 @@
 //! `save`: after how many seconds and changes a snapshot is due.
 
 use super::value::Invalid;
+use std::sync::LazyLock;
 
 /// A snapshot is due once both the time and the number of changes since the last snapshot reach these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +11,10 @@ pub struct SavePoint {
     /// The changes since the last snapshot.
     pub changes: u64,
 }
+
+/// Redis's default.
+pub(crate) static REDIS_SAVE_POINTS: LazyLock<Vec<SavePoint>> =
+    LazyLock::new(|| parse_save_points(crate::redis::SAVE_POINTS).unwrap_or_default());
 
 const MAX_SAVE_POINTS: usize = 64;
 

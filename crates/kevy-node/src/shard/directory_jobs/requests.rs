@@ -129,7 +129,6 @@ impl Shard {
     pub(in crate::shard) fn save_if_due(&mut self) {
         let (directory_jobs, now) = (&self.lifecycle.directory_jobs, self.env.now());
         if self.env.id() != ShardId(0)
-            || self.env.settings().persistence.save.is_empty()
             || !self.durability.keeps_dump()
             || self.is_loading()
             || directory_jobs.is_busy()
@@ -139,7 +138,7 @@ impl Shard {
         }
         let status = *self.durability.saving().status.lock();
         let seconds = u64::try_from(now.unix.0 / 1000 - status.last_save_seconds).unwrap_or(0);
-        let points = self.env.settings().persistence.save.iter();
+        let points = self.env.settings().dump_save_points().iter();
         let reached = points.filter(|point| seconds >= point.seconds);
         let Some(least) = reached.map(|point| point.changes).min() else {
             return;
