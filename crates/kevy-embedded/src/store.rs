@@ -320,6 +320,7 @@ impl Store {
     /// let writer = Store::open(Config::default().with_embed_writer("127.0.0.1:0"))?;
     /// let address = writer.embed_writer_addr().expect("a writer");
     /// let replica = Store::open_replica(&address.to_string())?;
+    /// assert!(replica.wait_for_sync(std::time::Duration::from_secs(30)));
     /// writer.set(b"k", b"v")?;
     /// while replica.get(b"k")? != Some(b"v".to_vec()) {
     ///     std::thread::yield_now();

@@ -47,7 +47,7 @@ impl Outsiders {
             let in_store = poll(|| {
                 self.store
                     .get(key.as_bytes())
-                    .expect("an open store")
+                    .ok()?
                     .filter(|is| is == value.as_bytes())
             });
             assert!(
