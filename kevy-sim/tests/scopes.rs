@@ -6,7 +6,7 @@ use crate::mutants;
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::Mark;
-use kevy_sim::scopes::{EDIT_MUTATIONS, mutations};
+use kevy_sim::scopes::{EDIT_MUTATIONS, FIRST_READ_PROBE_SEED, mutations};
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 
@@ -54,7 +54,8 @@ fn members_that_fail_over_too_late_or_too_soon_are_found() {
 
 #[test]
 fn a_replaced_writer_that_answers_reads_is_found() {
-    mutants::catch(scopes, SEEDS, &[mutants::named("unleased-read")]);
+    let probed = |number| scopes(FIRST_READ_PROBE_SEED + number);
+    mutants::catch(probed, SEEDS, &[mutants::named("unleased-read")]);
 }
 
 #[test]

@@ -207,8 +207,7 @@ fn replica_stores_converge_under_load_while_one_is_replaced() {
             drop(goes);
             let comes = replica(address);
             await_that("what is written now", || {
-                let sum = comes.get(b"sum").unwrap();
-                sum.is_some() && comes.info().replica.unwrap().is_synced
+                comes.info().replica.unwrap().is_synced && comes.get(b"sum").unwrap().is_some()
             });
             is_over.store(true, Ordering::Relaxed);
             await_same(&store, &comes);
@@ -229,6 +228,7 @@ fn replica_stores_converge_under_load_while_one_is_replaced() {
 fn expired_keys_are_removed_on_the_replica_too() {
     let (store, address) = writer(Config::default().with_reaper_interval(Duration::from_millis(1)));
     let follower = replica(address);
+    assert!(follower.wait_for_sync(LIMIT));
     store
         .set_with_ttl(b"k", b"v", Duration::from_millis(50))
         .unwrap();

@@ -177,7 +177,10 @@ impl Router {
         }
         let mut positions = Vec::new();
         command.keys.positions(args, &mut positions);
-        let reads_all_keys = positions.is_empty() && !command.flags.contains(Flags::RUNS_SCRIPT);
+        // The other search commands show only definitions, which belong to no scope.
+        let reads_all_keys = positions.is_empty()
+            && !command.flags.contains(Flags::RUNS_SCRIPT)
+            && command.group != "search";
         reads_all_keys
             || positions.iter().any(|at| is_unleased(args.at(*at)))
             || self.sample_keys(&sort_prefixes(args)).any(is_unleased)

@@ -113,6 +113,28 @@ pub(super) async fn probe_former_writer(play: Rc<Play>, scope: usize) {
     }
 }
 
+/// Overwrites a scope's group at each new writer, and then reads it from the former one, which may not know that it was replaced.
+pub(super) async fn read_from_former_writer(play: Rc<Play>, scope: usize) {
+    const FIRST_NUMBER: u32 = 850;
+    /// A fallback refuses the first writes, until it has stored its take-over.
+    const ATTEMPTS: usize = 4;
+    let (mut worker, mut known) = (Worker::new(&play, FIRST_NUMBER + scope as u32), None);
+    while !play.is_over() {
+        sleep(AWAY).await;
+        if let Some(writer) = play.observer.writer(scope)
+            && let Some(former) = known.replace(writer)
+            && former != writer
+        {
+            for _ in 0..ATTEMPTS {
+                worker.guess(scope, writer);
+                worker.write_group(scope).await;
+            }
+            worker.visitor.go_to(former);
+            worker.read_group(scope).await;
+        }
+    }
+}
+
 /// One round of a client in one scope: it counts, reads a value, and perhaps replaces it.
 struct Round {
     client: u32,
@@ -255,9 +277,8 @@ impl Worker {
     }
 
     /// A member that answers a read shows a group whole, or nothing of it.
-    async fn read_anywhere(&mut self, scope: usize) {
+    async fn read_group(&mut self, scope: usize) {
         let play = Rc::clone(&self.visitor.play);
-        self.visitor.go_elsewhere();
         let node = self.visitor.node;
         let prefix = &play.prefixes[scope];
         let keys = GROUP.map(|part| format!("{prefix}{part}"));
@@ -437,7 +458,10 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
                 worker.play_round(&round).await;
             }
             13..=15 => worker.write_group(scope).await,
-            16..=18 => worker.read_anywhere(scope).await,
+            16..=18 => {
+                worker.visitor.go_elsewhere();
+                worker.read_group(scope).await;
+            }
             _ => worker.try_odd_things(scope).await,
         }
     }

@@ -54,6 +54,9 @@ use troubles::Troubles;
 /// claims, and connections that lost a segment are made anew after 2 s and more.
 const WRITERS_WITHIN: Duration = Duration::from_secs(20);
 
+/// From this seed on, a client reads from each writer that has just been replaced. The pinned seeds below it keep their runs.
+pub const FIRST_READ_PROBE_SEED: u64 = 1_000_000_000;
+
 /// What clients' keys under no scope begin with.
 pub(crate) const OTHER_KEYS: &str = "other:";
 
@@ -208,6 +211,9 @@ impl Scene for Play {
         if number == 0 {
             for scope in 0..self.prefixes.len() {
                 spawn(clients::probe_former_writer(Rc::clone(&self), scope));
+                if self.context().options.seed >= FIRST_READ_PROBE_SEED {
+                    spawn(clients::read_from_former_writer(Rc::clone(&self), scope));
+                }
             }
 
             members::spawn_witness(&self, false, |play| {

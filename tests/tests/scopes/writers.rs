@@ -490,7 +490,8 @@ fn a_writer_without_a_majority_is_fenced_and_its_client_follows_the_next_one() {
     members.await_reply(A, "SET bill:1 v", |reply| {
         *reply == Reply::Error("NOREPLICAS primary lost quorum; writes fenced".into())
     });
-    assert_eq!(members.connect(A).run("GET bill:first"), Reply::bulk("1"));
+    let read = members.connect(A).run("GET bill:first");
+    assert!(read.error().starts_with("MASTERDOWN"));
     members.start_again(B);
     members.await_reply(A, "SET bill:1 v", |reply| *reply == Reply::ok());
 }
