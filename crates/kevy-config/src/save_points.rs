@@ -1,5 +1,6 @@
 //! `save`: after how many seconds and changes a snapshot is due.
 
+use super::Settings;
 use super::value::Invalid;
 use std::sync::LazyLock;
 
@@ -17,6 +18,20 @@ pub(crate) static REDIS_SAVE_POINTS: LazyLock<Vec<SavePoint>> =
     LazyLock::new(|| parse_save_points(crate::redis::SAVE_POINTS).unwrap_or_default());
 
 const MAX_SAVE_POINTS: usize = 64;
+
+impl Settings {
+    /// When the RDB file is saved. Beside a log, an unset `save` means Redis's default, since a job may copy the file without `BGSAVE`.
+    /// A member with scopes usually lacks some keys, and so cannot save.
+    pub fn dump_save_points(&self) -> &[SavePoint] {
+        let persistence = &self.persistence;
+        let is_unset = persistence.save.is_empty() && !self.launch.declines_saves;
+        if is_unset && persistence.aof && !self.has_scopes() {
+            &REDIS_SAVE_POINTS
+        } else {
+            &persistence.save
+        }
+    }
+}
 
 /// Parses `<seconds> <changes> <seconds> <changes> ...`. Empty text means no save points.
 pub(super) fn parse_save_points(text: &str) -> Result<Vec<SavePoint>, Invalid> {

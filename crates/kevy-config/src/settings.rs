@@ -4,7 +4,6 @@ use crate::configuration::REDIS_FILES;
 use crate::credentials::Credentials;
 use crate::eviction::ClientMemory;
 use crate::monitoring::Percentile;
-use crate::save_points::REDIS_SAVE_POINTS;
 use crate::{
     AppendFsync, DEFAULT_DATABASES, HandbackChoice, LogFormat, LogLevel, OutputLimits, Permission,
     RedisFileChoice, ReplicationRole, SavePoint, ShutdownOptions,
@@ -61,18 +60,6 @@ impl Settings {
             self.server.maxmemory = bytes;
         }
         !self.memory.is_maxmemory_set
-    }
-
-    /// When the RDB file is saved. Beside a log, an unset `save` means Redis's default, since a job may copy the file without `BGSAVE`.
-    /// A member with scopes usually lacks some keys, and so cannot save.
-    pub fn dump_save_points(&self) -> &[SavePoint] {
-        let persistence = &self.persistence;
-        let is_unset = persistence.save.is_empty() && !self.launch.declines_saves;
-        if is_unset && persistence.aof && !self.has_scopes() {
-            &REDIS_SAVE_POINTS
-        } else {
-            &persistence.save
-        }
     }
 
     /// How many shards accept connections: shards `0..n`.
