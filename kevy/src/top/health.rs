@@ -46,7 +46,7 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
         (
             is("election_role", "primary") && is("election_lease", "0"),
             "fenced",
-            "The primary accepts writes again once it hears a majority",
+            "The primary accepts reads and writes again once it hears a majority",
         ),
         (
             !has_primary,
@@ -63,6 +63,11 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
             is_linked && is("readiness", "catching-up"),
             "catching up",
             SYNC,
+        ),
+        (
+            (info.text("master_link_error")).is_some_and(|error| error.contains("keeps its copy")),
+            "primary lost data",
+            "This may be the only copy. Start the primary on its data, or promote this replica with REPLICAOF NO ONE. To give up the copy, repeat REPLICAOF host port",
         ),
         (
             is("master_link_status", "down"),

@@ -9,6 +9,7 @@ use crate::durability::{Log, SaveKind};
 use kevy_log::{AsideJob, AsideReason, Checkpoint, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::mutant;
 use kevy_proto::replication::{History, HistoryId, Position};
+use kevy_replicate::psync::Psync;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -75,14 +76,19 @@ impl Replication {
     }
 
     /// Decides whether the local data must be preserved, before a Redis snapshot replaces it. Data that itself came
-    /// from a Redis is not preserved, since the protocol does not show whether the new snapshot contains it.
+    /// from a Redis is preserved only if that Redis has restarted, and cannot show that it has loaded all of it.
     pub(super) fn note_replacement_by_redis(&self, cx: &mut Context<'_>) {
         let last = self.history().branch_of_entry(self.last_offset());
         let last = last.or(self.history().branches().first());
         let is_of_redis =
             last.is_some_and(|branch| branch.id.0 >> REDIS_BRANCH_SHIFT == REDIS_BRANCH);
-        if self.follows_redis() && !is_of_redis && !is_empty(cx) {
+        if !self.follows_redis() || is_empty(cx) {
+            return;
+        }
+        if !is_of_redis {
             self.shared.discards.note(AsideReason::Unrelated);
+        } else if self.psync().is_some_and(Psync::is_unproven) {
+            self.shared.discards.note(AsideReason::Diverged);
         }
     }
 

@@ -15,6 +15,8 @@ use kevy_replicate::psync::Psync;
 
 /// Tags in the low 32 bits of the record. Above them are three fingerprints: of a Redis process, and of two addresses.
 const COPY: u32 = 0x434f_5059;
+/// A copy whose Redis has lost the data. The process in the record is the one that was refused.
+const KEPT: u32 = 0x4b45_5054;
 const PROMOTED: u32 = 0x5052_4f4d;
 
 /// The relation of the data to a primary, and the address of the configured one.
@@ -66,7 +68,8 @@ impl Provenance {
             .and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text)))
             .map(|upstream| address_fingerprint(&upstream));
         let record = position.and_then(|Position { history, .. }| {
-            let read = |id| Some(Record::of(id)).filter(|it| matches!(it.tag, COPY | PROMOTED));
+            let read =
+                |id| Some(Record::of(id)).filter(|it| matches!(it.tag, COPY | KEPT | PROMOTED));
             // Release 0.2.1 recorded only a cut-over from a Redis, with the same addresses in the id of the newest branch.
             history.take_prepended(read).or_else(|| {
                 let (tag, tip) = (PROMOTED, Record::of(history.tip()?.id));
@@ -86,8 +89,18 @@ impl Provenance {
 
     /// The Redis process, or 0, if the data is the copy of a primary.
     pub(super) fn origin(&self) -> Option<u32> {
-        let copy = self.record.filter(|record| record.tag == COPY)?;
-        Some(copy.process)
+        let record = self.record.filter(|record| record.tag != PROMOTED)?;
+        Some(if record.tag == COPY {
+            record.process
+        } else {
+            0
+        })
+    }
+
+    /// The Redis process that was found to have lost the data.
+    pub(super) fn refused(&self) -> Option<u32> {
+        let kept = self.record.filter(|record| record.tag == KEPT)?;
+        Some(kept.process)
     }
 
     /// Lets the next sync replace the data, as the operator has asked.
@@ -119,6 +132,15 @@ impl Replication {
             self.provenance.forget();
         } else {
             self.record(COPY, self.psync().and_then(Psync::process).unwrap_or(0));
+        }
+    }
+
+    /// Logs which Redis process has lost the data, because after a restart this replica no longer has the offset that shows the loss.
+    pub(super) fn note_refusal(&mut self, cx: &mut Context<'_>) {
+        let refused = self.psync().and_then(Psync::refused_process);
+        if let Some(process) = refused.filter(|_| self.provenance.origin().is_some()) {
+            self.record(KEPT, process);
+            self.log_position(cx.env, cx.log);
         }
     }
 

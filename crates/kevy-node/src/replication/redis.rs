@@ -46,6 +46,8 @@ pub(crate) enum RedisStep {
     Loaded(HistoryId),
     /// The Redis has accepted a partial resync. It may be another process than before.
     Continued,
+    /// The Redis has lost the data, so this replica keeps its copy.
+    Refused,
     /// An elected primary records the state of its link in the history.
     RecordLink,
     /// An elected primary stops following the Redis.
@@ -254,6 +256,7 @@ impl Replication {
                 self.log_position(cx.env, cx.log);
             }
             RedisStep::Continued => {}
+            RedisStep::Refused => self.note_refusal(cx),
             RedisStep::RecordLink => self.record_link(cx),
             RedisStep::Leave => {
                 self.leave_redis(cx.env);
@@ -373,12 +376,12 @@ impl Replication {
     /// Starts the handshake on a new connection to the Redis. Returns false if the connection is not expected.
     pub(super) fn redis_connected(&mut self, env: &Env, link: LinkId) -> bool {
         let credentials = env.settings().replication.credentials.clone();
-        let origin = self.provenance.origin();
+        let (origin, refused) = (self.provenance.origin(), self.provenance.refused());
         let Some(psync) = self.psync_mut().filter(|psync| psync.awaits(link)) else {
             return false;
         };
         if !env.elects() {
-            psync.protect(origin);
+            psync.protect(origin, refused);
         }
         let login = login(env, &credentials);
         psync.handle_connected(&login, env.now().monotonic);

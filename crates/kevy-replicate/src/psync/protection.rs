@@ -20,6 +20,11 @@ pub(super) struct Protection {
     peer: Option<u32>,
     /// The process that has lost the data. It stays refused however many keys it gets.
     refused: Option<u32>,
+    /// The replication ID under which the peer's data was written before it started, and the same for the process that the copy came from.
+    peer_ancestor: Option<String>,
+    ancestor: Option<String>,
+    /// A new process was accepted although nothing shows that it has all writes of the copy.
+    is_unproven: bool,
     /// The handshake waits until the caller has counted the copy's keys.
     doubt: Option<Doubt>,
     /// The stream offset after the last write. Only pings and the like have come since.
@@ -55,6 +60,8 @@ impl Protection {
             lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
         };
         self.peer = field("run_id").map(fingerprint);
+        let is_id = |id: &&str| id.bytes().any(|digit| digit != b'0');
+        self.peer_ancestor = field("master_replid2").filter(is_id).map(String::from);
         if self.origin.is_none() || self.peer.is_none() || self.peer == self.origin {
             return Ok(());
         }
@@ -64,9 +71,11 @@ impl Protection {
         let is_ours = |name| position.is_some_and(|position| field(name) == Some(&position.id));
         let has_aof = field("aof_enabled") != Some("0");
         let next = field("second_repl_offset").and_then(|next| next.parse::<u64>().ok());
+        // A process that has loaded the same file as the last one counts its offsets from the same point.
+        let is_sibling = self.ancestor.is_some() && self.ancestor == self.peer_ancestor;
         self.doubt = if is_ours("master_replid") {
             None
-        } else if is_ours("master_replid2") {
+        } else if is_ours("master_replid2") || is_sibling {
             let has_all = next > Some(self.written_bytes);
             (!has_all).then_some(Doubt::Certain("it lacks the latest writes"))
         } else if !has_aof && field("rdb_last_load_keys_loaded") == Some("0") {
@@ -84,17 +93,19 @@ impl Protection {
     /// Notes that the primary with the replication ID `id` replaces or continues the copy.
     pub(super) fn accept(&mut self, id: &str) {
         self.peer.get_or_insert_with(|| fingerprint(id));
+        self.ancestor = self.peer_ancestor.take();
         self.refused = None;
     }
 }
 
 impl Psync {
     /// From the next handshake on, finds out which [process](Self::process) answers. If the copy came from the process `origin`, refuses
-    /// another one that has lost the data.
-    pub fn protect(&mut self, origin: Option<u32>) {
+    /// another one that has lost the data, and the process `refused` in any case.
+    pub fn protect(&mut self, origin: Option<u32>, refused: Option<u32>) {
         let protection = &mut self.protection;
+        protection.is_unproven &= protection.origin == origin;
         (protection.is_on, protection.origin) = (true, origin);
-        protection.refused = protection.refused.filter(|_| origin.is_some());
+        protection.refused = protection.refused.or(refused).filter(|_| origin.is_some());
     }
 
     /// The fingerprint of the Redis process that has last accepted this replica.
@@ -107,6 +118,16 @@ impl Psync {
         self.protection.refused.is_some()
     }
 
+    /// The fingerprint of the Redis process that has lost the data.
+    pub fn refused_process(&self) -> Option<u32> {
+        self.protection.refused
+    }
+
+    /// Whether the snapshot comes from a new Redis process that may lack writes of the copy, as far as the protocol shows.
+    pub fn is_unproven(&self) -> bool {
+        self.protection.is_unproven
+    }
+
     /// Whether the handshake waits for [`Self::judge`].
     pub fn awaits_key_count(&self) -> bool {
         matches!(self.state, State::Handshaking(_)) && self.protection.is_judging()
@@ -117,13 +138,18 @@ impl Psync {
         let protection = &mut self.protection;
         let how = match protection.doubt.take().filter(|_| live_keys > 0) {
             Some(Doubt::Certain(how)) => how,
-            // Clients may have written to an empty Redis before this replica has reconnected.
-            Some(Doubt::Keys(keys))
-                if keys < live_keys.div_ceil(2) || protection.refused == protection.peer =>
-            {
+            Some(Doubt::Keys(keys)) if keys < live_keys.div_ceil(2) => {
                 "it has restarted with less than half of the keys"
             }
-            Some(Doubt::Keys(_)) | None => return,
+            // Clients may have written to the Redis since it was refused.
+            Some(Doubt::Keys(_)) if protection.refused == protection.peer => {
+                "it lacked keys or writes after its restart"
+            }
+            Some(Doubt::Keys(_)) => {
+                protection.is_unproven = true;
+                return;
+            }
+            None => return,
         };
         protection.refused = protection.peer;
         self.fail(lost_data(how), now);

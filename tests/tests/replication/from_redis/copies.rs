@@ -85,6 +85,45 @@ fn the_replica_of_a_redis_that_has_lost_its_latest_writes_waits_and_can_be_promo
 }
 
 #[test]
+fn a_redis_that_restarts_twice_from_one_dump_has_lost_the_writes_in_between() {
+    let (mut redis, mut kevy) = pair(&[]);
+    run(&mut redis.connect(), "SAVE");
+    redis.restart(&AT_ONCE);
+    run(&mut redis.connect(), "SET e 5");
+    await_keys(&kevy, 5);
+    redis.restart(&AT_ONCE);
+    kevy.await_log("it lacks the latest writes", 1);
+    await_keys(&kevy, 5);
+}
+
+#[test]
+fn a_replica_goes_on_refusing_an_outdated_redis_after_its_own_restart() {
+    let (mut redis, mut primary) = redis(&[]);
+    let upstream = format!("127.0.0.1 {}", redis.port());
+    let spec = Spec::threads(2).durable().arg("--replicaof").arg(upstream);
+    let mut server = spec.clone().start();
+    await_field(&mut server.connect(), "master_link_status", "up");
+    run_all(&mut primary, "MSET a 1 b 2 c 3 d 4; SAVE; SET e 5");
+    await_replica(&mut primary);
+    redis.restart(&AT_ONCE);
+    for _ in 0..2 {
+        let mut client = server.connect();
+        poll(|| (field(&mut client, "master_link_error").contains("keeps its copy")).then_some(()))
+            .expect("it waits");
+        assert_eq!(client.run("DBSIZE"), Reply::Integer(5));
+        server = spec.clone().start_in(server.stop(Signal::TERM).1);
+    }
+}
+
+#[test]
+fn a_copy_is_set_aside_for_a_redis_that_cannot_show_what_it_has_loaded() {
+    let (mut redis, mut kevy) = pair(&WITH_AOF);
+    redis.restart(&WITH_AOF);
+    kevy.await_log("The old copy is in kevy.replaced.", 1);
+    await_keys(&kevy, 4);
+}
+
+#[test]
 fn after_its_own_restart_kevy_tells_a_flushed_redis_from_one_that_has_started_empty() {
     let (mut redis, mut primary) = redis(&[]);
     run(&mut primary, "MSET a 1 b 2 c 3 d 4");

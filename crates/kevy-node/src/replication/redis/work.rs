@@ -38,7 +38,11 @@ impl Replication {
         if psync.awaits_key_count()
             && let Some(keys) = cx.stores.try_count_live_keys(cx.env.now())
         {
+            let before = psync.refused_process();
             psync.judge(keys, now);
+            if psync.refused_process() != before {
+                self.events.push(Event::Redis(RedisStep::Refused));
+            }
         }
         self.spool_snapshot(cx.env);
         if self.spool.is_whole() && self.is_replica() && !self.integrity.is_partially_synced() {
