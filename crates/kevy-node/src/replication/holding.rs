@@ -23,10 +23,7 @@ pub(super) enum Hold {
 
 impl Replication {
     pub(crate) fn hold_for_handover(&mut self) {
-        // A primary that has resigned must still disconnect its clients when it learns of its successor.
-        if !matches!(self.hold, Some(Hold::Successor { .. })) {
-            self.hold = Some(Hold::Handover);
-        }
+        self.hold = Some(Hold::Handover);
     }
 
     /// Keeps writes paused for a limited time after this primary has resigned in a hand-over.

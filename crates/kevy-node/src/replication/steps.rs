@@ -30,7 +30,11 @@ impl Replication {
 
     /// Accepts writes again.
     pub(super) fn unfence(&mut self) {
-        (self.fence, self.hold) = (None, None);
+        // A `FAILOVER` may fail because this primary was deposed, and its clients must then still be disconnected.
+        if !self.owes_disconnect() {
+            self.hold = None;
+        }
+        self.fence = None;
         self.hands_over_to = None;
         self.events.push(Event::AdmissionChanged);
     }
