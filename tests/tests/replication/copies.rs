@@ -72,6 +72,8 @@ fn a_promotion_survives_restarts_and_snapshots_until_replicaof() {
         assert_eq!(replica.info("role"), "master");
     }
     follow(&replica, &primary);
+    // Until its full sync, the replica has all writes of the primary, and its own too.
+    replica.await_info("master_link_status", "up");
     await_same(&primary, &replica);
     replica.stop();
     replica.start_again();
@@ -164,6 +166,7 @@ fn a_replica_follows_a_primary_on_an_older_directory_only_after_replicaof() {
     swap_files(&mut primary, older.path());
     assert_waits(&mut replica, "it lacks the latest writes", 3);
     follow(&replica, &primary);
+    replica.await_info("master_link_status", "up");
     await_same(&primary, &replica);
 }
 
