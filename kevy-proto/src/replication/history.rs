@@ -108,17 +108,20 @@ impl History {
         self.branches.retain(|branch| branch.start <= offset);
     }
 
-    /// Puts a branch without entries before all others, which changes the meaning of no offset. A full history loses its oldest branch.
-    pub fn prepend(&mut self, id: HistoryId) {
-        if self.branches.len() == MAX_BRANCHES {
-            self.branches.remove(0);
-        }
-        if let Some(&first) = self.branches.first() {
-            self.branches.insert(0, Branch { id, ..first });
+    /// Puts branches without entries before all others, which changes the meaning of no offset. A full history loses its oldest branches.
+    ///
+    /// # Panics
+    /// If that would leave no branch of its own.
+    pub fn prepend(&mut self, ids: &[HistoryId]) {
+        assert!(ids.len() < MAX_BRANCHES, "the newest branch stays");
+        let excess = (self.branches.len() + ids.len()).saturating_sub(MAX_BRANCHES);
+        if let Some(&first) = self.branches.get(excess) {
+            let added = ids.iter().map(|&id| Branch { id, ..first });
+            self.branches.splice(..excess, added);
         }
     }
 
-    /// Undoes [`History::prepend`], if `read` recognizes the id of the first branch.
+    /// Removes the first branch that [`History::prepend`] has added, if `read` recognizes its id.
     pub fn take_prepended<T>(&mut self, read: impl FnOnce(HistoryId) -> Option<T>) -> Option<T> {
         let found = read(self.branches.first()?.id)?;
         self.branches.remove(0);

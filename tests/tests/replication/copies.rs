@@ -81,6 +81,34 @@ fn a_promotion_survives_restarts_and_snapshots_until_replicaof() {
 }
 
 #[test]
+fn the_roles_after_each_failover_survive_a_restart_of_both_servers() {
+    let (mut old, mut new) = pair();
+    for round in 1..=3 {
+        run(&mut old.connect(), "FAILOVER");
+        old.await_info("master_link_status", "up");
+        if round == 2 {
+            run(&mut old.connect(), "SAVE");
+        }
+        for _ in 0..2 {
+            old.stop();
+            new.stop();
+            old.start_again();
+            assert_eq!(old.info("role"), "slave");
+            new.start_again();
+            run(&mut new.connect(), "INCR writes");
+            await_same(&new, &old);
+        }
+        assert!(matches!(old.connect().run("INCR writes"), Reply::Error(_)));
+        new.await_info("connected_slaves", "1");
+        std::mem::swap(&mut old, &mut new);
+    }
+    run(&mut new.connect(), "REPLICAOF NO ONE");
+    new.stop();
+    new.start_again();
+    assert_eq!(new.connect().run("INCR writes"), Reply::Integer(7));
+}
+
+#[test]
 fn a_replica_of_a_promoted_server_restarts_as_a_replica_and_does_not_go_back_to_the_old_data() {
     let (old, promoted) = pair();
     let mut other = Node::replica_of(&old, "");

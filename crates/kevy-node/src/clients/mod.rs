@@ -229,7 +229,9 @@ impl Clients {
         metrics.stats().connections_received += 1;
         let limits = Session::request_limits(env);
         let rejected = peer.connected_total > env.settings().server.maxclients as usize;
-        let mut session = Box::new(Session::new(id, slot, peer, limits, env.now()));
+        // The clock is read again, because the time decides whether a promotion closes the session.
+        let now = env.read_clocks().unwrap_or(env.now());
+        let mut session = Box::new(Session::new(id, slot, peer, limits, now));
         session.is_sentinel = is_at_sentinel_port(env, &session.peer);
         if rejected {
             metrics.stats().rejected_connections += 1;

@@ -274,7 +274,7 @@ impl Replication {
         if !cx.env.elects() {
             self.abandon_full_sync();
             self.restart_discovery(cx.env, None);
-            self.provenance.forget();
+            self.note_chosen_primary(cx);
         }
         // When switching from one Redis to another, keep the `PSYNC` state, because the new server may accept a partial resync from the
         // same offset.

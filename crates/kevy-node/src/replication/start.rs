@@ -57,7 +57,14 @@ impl Replication {
             );
             return Some(Self::lead_from(cx, shared, recovered, provenance));
         }
-        if let Some(upstream) = settings.upstream.as_deref().and_then(by_client_port) {
+        let successor = provenance.successor();
+        if let Some(successor) = &successor {
+            tracing::warn!(
+                "Starting as a replica of {successor}: this server has given its role away with FAILOVER. Send REPLICAOF NO ONE to make it a primary again"
+            );
+        }
+        let upstream = successor.as_deref().or(settings.upstream.as_deref());
+        if let Some(upstream) = upstream.and_then(by_client_port) {
             let mut replica =
                 Self::start_as_replica(cx, shared, recovered, is_doubtful, None, provenance);
             replica.start_by_client_port(cx.env, upstream);

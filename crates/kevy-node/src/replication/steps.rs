@@ -79,7 +79,7 @@ impl Replication {
             .is_some_and(|change| change.role_request != RoleRequest::Decided)
         {
             self.restart_discovery(cx.env, Some(&upstream));
-            self.provenance.forget();
+            self.note_chosen_primary(cx);
         }
         self.become_replica_of(cx.env, upstream, anew, upstream_filter);
         if anew {

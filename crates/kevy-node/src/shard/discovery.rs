@@ -10,6 +10,7 @@ use kevy_member::health::Readiness;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
+use kevy_proto::time::Instant;
 
 impl Shard {
     /// Judges whether the server is ready, and passes the verdict on to the other members. The cron calls this.
@@ -54,10 +55,12 @@ impl Shard {
         self.flush_mail();
         if change.is_deposition() {
             tracing::info!("Closing client connections, so that clients look for the new primary");
-            self.send_control(ShardId(0), ControlMessage::NoteNewPrimary);
+            self.send_control(ShardId(0), ControlMessage::NoteSuccessor);
         } else if change.is_promotion() && self.env.elects() {
             tracing::info!("Closing client connections, so that clients see the new role");
-            self.send_control(ShardId(0), ControlMessage::NoteNewPrimary);
+            // Clients that came after the promotion were sent here by the old primary, and may have used up their one retry.
+            let promoted_at = self.lifecycle.promoted_at.take().unwrap_or(now);
+            self.broadcast_control(ControlMessage::DisconnectClients(Some(promoted_at)));
         }
     }
 
@@ -77,18 +80,18 @@ impl Shard {
         }
     }
 
-    /// Disconnects the clients after this member's role has changed, either now or when the write pause ends.
-    pub(super) fn note_new_primary(&mut self) {
+    /// Disconnects the clients after this member has been replaced, either now or when the write pause ends.
+    pub(super) fn note_successor(&mut self) {
         if self.with_replication(|replication, _| replication.note_successor()) == Some(true) {
             self.review_hold();
         } else {
-            self.broadcast_control(ControlMessage::DisconnectClients);
+            self.broadcast_control(ControlMessage::DisconnectClients(None));
         }
     }
 
     /// Closes this shard's sessions after their pending replies. Sessions that may be used to find the primary, such as
-    /// Sentinel clients, stay open.
-    pub(super) fn end_sessions(&mut self) {
+    /// Sentinel clients, stay open. So do those that began at `spared_since` or later.
+    pub(super) fn end_sessions(&mut self, spared_since: Option<Instant>) {
         self.with_scopes(|scoping, _| scoping.note_disconnect());
         self.forget_clients_of_primary();
         for slot in self.clients.slots() {
@@ -101,6 +104,7 @@ impl Shard {
                     || session.client.last_command.starts_with("sentinel")
                     || session.forwarded.is_off
                     || last == Kind::StepDown
+                    || spared_since.is_some_and(|at| session.client.since.monotonic >= at)
             };
             if self
                 .clients
@@ -129,7 +133,7 @@ impl Shard {
         slots.into_iter().for_each(|slot| self.end_session(slot));
         // The remaining paused writes are refused, so their clients know that they had no effect.
         self.pause_for_failover(false);
-        self.end_sessions();
+        self.end_sessions(None);
     }
 
     /// `SENTINEL FAILOVER`, on shard 0.

@@ -60,8 +60,8 @@ impl Shard {
                 self.pause_for_failover(is_on);
             }
             ControlMessage::ReleaseClients => self.release_clients(),
-            ControlMessage::NoteNewPrimary => self.note_new_primary(),
-            ControlMessage::DisconnectClients => self.end_sessions(),
+            ControlMessage::NoteSuccessor => self.note_successor(),
+            ControlMessage::DisconnectClients(spared_since) => self.end_sessions(spared_since),
             ControlMessage::StateChanged => self.publish_state(),
             ControlMessage::Demoted => self
                 .clients

@@ -236,6 +236,7 @@ impl Shard {
                 // Enforce `min_replicas_to_write` now, not at the end of this event-loop iteration: the next message may be a write.
                 self.note_replicated();
                 if self.env.elects() {
+                    self.lifecycle.promoted_at = Some(self.env.now().monotonic);
                     self.open_epoch();
                 }
             }

@@ -120,6 +120,8 @@ struct Lifecycle {
     stop_flags: StopFlags,
     /// On shard 0: the status from which the shared view of the group was last built.
     group_status: Status,
+    /// On shard 0: when this member became the primary, until its clients have been disconnected for that.
+    promoted_at: Option<Instant>,
     reporting: Option<reporting::Reporting>,
     /// The times of the last two crons, the earlier one first. All connections were read in between.
     crons: [Instant; 2],

@@ -80,9 +80,10 @@ impl Shard {
         (self.scopes.is_none() && self.lacks_lease() && !self.is_lapse_brief()).then_some(UNLEASED)
     }
 
+    /// Whether reads still wait for the lease. In a hand-over they wait as long as writes do.
     fn is_lapse_brief(&self) -> bool {
         let lapse = self.exec.leased_reads.lapse;
-        !lapse.wait_left(self.env.now().monotonic).is_zero()
+        !lapse.wait_left(self.env.now().monotonic).is_zero() || self.clients.has_failover_pause()
     }
 
     /// Parks the session if its request is a read that may soon have the lease again. Returns whether it was parked.

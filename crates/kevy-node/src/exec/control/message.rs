@@ -80,7 +80,7 @@ impl Message {
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,
             Self::Control(control) => matches!(
                 **control,
-                ControlMessage::DisconnectClients
+                ControlMessage::DisconnectClients(_)
                     | ControlMessage::HoldWrites(_)
                     | ControlMessage::Hold(_)
                     | ControlMessage::ReleaseClients

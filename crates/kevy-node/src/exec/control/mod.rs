@@ -11,6 +11,7 @@ pub(super) mod summary;
 use crate::replication::{FollowerWait, RedisStep, Side};
 use crate::shard::Shard;
 use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::time::Instant;
 use message::Message;
 use std::time::Duration;
 
@@ -32,9 +33,10 @@ pub(crate) enum ControlMessage {
     Hold(bool),
     /// The primary role has been handed over: stop pausing writes, and disconnect the clients.
     ReleaseClients,
-    /// To shard 0: this member has been replaced as the primary, or has become the primary.
-    NoteNewPrimary,
-    DisconnectClients,
+    /// To shard 0: this member has been replaced as the primary.
+    NoteSuccessor,
+    /// Disconnect the clients, except those that have connected since the given time.
+    DisconnectClients(Option<Instant>),
     /// The node's role or the health of its log has changed.
     StateChanged,
     /// The node has become a replica: unblock the clients that wait for keys.
