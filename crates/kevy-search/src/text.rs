@@ -148,6 +148,10 @@ pub(crate) fn fold(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// Whether the Levenshtein distance of two words is at most `edits`.
 pub(crate) fn is_similar(a: &[u8], b: &[u8], edits: usize) -> bool {
+    // A character has at most four bytes. The test spares a pass over a very long term.
+    if a.len().max(b.len()) > 4 * (a.len().min(b.len()) + edits) {
+        return false;
+    }
     let (a, b) = (String::from_utf8_lossy(a), String::from_utf8_lossy(b));
     a.chars().count().abs_diff(b.chars().count()) <= edits && strsim::levenshtein(&a, &b) <= edits
 }

@@ -117,3 +117,23 @@ fn a_restarted_server_is_ready_only_once_its_indexes_are_built() {
     node.await_info("readiness", "ready");
     assert!(progress(&node.connect().run("FT.INFO i")) >= 1.0);
 }
+
+#[test]
+fn a_word_without_a_field_waits_for_a_new_text_field() {
+    let server = Spec::threads(2).start();
+    let client = &mut server.connect();
+    let fill =
+        "EVAL for~n=1,9000~do~redis.call('HSET','d:'..n,'n',n,'old','a'..n,'new','tea')~end 0";
+    run_all(client, &["FT.CREATE i SCHEMA old TEXT n NUMERIC", fill]);
+    let lines = [
+        "MULTI",
+        "FT.ALTER i SCHEMA ADD new TEXT",
+        "FT.SEARCH i tea",
+        "FT.SEARCH i @old:a7~@n:[7~7] NOCONTENT",
+        "EXEC",
+    ];
+    let replies = run_all(client, &lines);
+    assert!(replies.items()[1].error().starts_with("LOADING"));
+    assert_eq!(replies.items()[2].items()[0].integer(), 1);
+    assert_eq!(found(client, "i tea").len(), 9000);
+}

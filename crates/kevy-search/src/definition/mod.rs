@@ -335,7 +335,7 @@ impl Definition {
         position < self.ready_fields && field.is_numeric() && !field.has(Flag::NoIndex)
     }
 
-    /// The positions of the text fields that a query searches unless it names others.
+    /// The positions of the searchable text fields that are indexed for all keys.
     pub(crate) fn text_fields(&self) -> impl Iterator<Item = usize> {
         (self.all_text_fields()).take_while(|position| *position < self.ready_fields)
     }

@@ -237,7 +237,11 @@ impl Inverted {
                 );
             }
             Matcher::Pattern(pattern) => {
-                let (prefix, suffix) = (pattern.prefix(), pattern.suffix());
+                let (prefix, suffix, mut in_time) = (pattern.prefix(), pattern.suffix(), Ok(()));
+                let mut offer = |text: &[u8], term| match pattern.matches(text, meter) {
+                    Ok(is_match) => found.extend(is_match.then_some(term)),
+                    Err(error) => in_time = Err(error),
+                };
                 if let Some(reversed) = self
                     .reversed
                     .as_ref()
@@ -246,21 +250,14 @@ impl Inverted {
                     let end = reverse(suffix);
                     reversed.scan((&end, &end), meter, |_, term| {
                         let text = &**self.text(term);
-                        if text >= first_word && text.starts_with(prefix) && pattern.matches(text) {
-                            found.push(term);
+                        if text >= first_word && text.starts_with(prefix) {
+                            offer(text, term);
                         }
                     })?;
                 } else {
-                    self.dictionary.scan(
-                        (prefix.max(first_word), prefix),
-                        meter,
-                        |text, term| {
-                            if pattern.matches(text) {
-                                found.push(term);
-                            }
-                        },
-                    )?;
+                    (self.dictionary).scan((prefix.max(first_word), prefix), meter, offer)?;
                 }
+                in_time?;
             }
             Matcher::Fuzzy(fuzzy) => match fuzzy.automaton(meter)? {
                 Some(automaton) => {

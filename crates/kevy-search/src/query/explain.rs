@@ -111,7 +111,7 @@ impl Printer<'_> {
         let mut scope = String::new();
         if !self
             .definition
-            .text_fields()
+            .all_text_fields()
             .eq(terms.fields.iter().copied())
         {
             let names: Vec<_> = terms.fields.iter().map(|field| self.name(*field)).collect();

@@ -14,7 +14,9 @@ pub(crate) use parse::Context;
 pub(crate) use pattern::Pattern;
 pub(crate) use scanner::Scanner;
 
+use crate::Result;
 use crate::geo::Circle;
+use crate::meter::Meter;
 use crate::shape::{Relation, Shape};
 use crate::vector::{Tuning, Vector};
 use crate::words::float;
@@ -149,17 +151,19 @@ pub(crate) enum Matcher {
 
 impl Matcher {
     /// Whether a document's `word` matches. `stem` is the word's stem, preceded by `STEM_MARK`.
-    pub(crate) fn matches(&self, word: &[u8], stem: &[u8]) -> bool {
-        match self {
+    pub(crate) fn matches(&self, word: &[u8], stem: &[u8], meter: &Meter<'_>) -> Result<bool> {
+        Ok(match self {
             Self::Word(own, variants) => {
                 own == word
                     || variants
                         .iter()
                         .any(|variant| variant == word || variant == stem)
             }
-            Self::Pattern(pattern) => word.starts_with(pattern.prefix()) && pattern.matches(word),
+            Self::Pattern(pattern) => {
+                word.starts_with(pattern.prefix()) && pattern.matches(word, meter)?
+            }
             Self::Fuzzy(fuzzy) => fuzzy.matches(word),
-        }
+        })
     }
 }
 

@@ -25,9 +25,10 @@ impl<'a> Parser<'a> {
             return self.phrase(phrase, scope);
         }
         if let Some(pattern) = self.wildcard()? {
-            return Ok(Some(
-                self.leaf(scope, Matcher::Pattern(Pattern::parse(&fold(pattern))?)),
-            ));
+            return Ok(Some(self.leaf(
+                scope,
+                Matcher::Pattern(Pattern::parse(&fold(pattern), true)?),
+            )));
         }
         let edits = (0..MAX_EDITS)
             .take_while(|_| self.scanner.accept_adjacent("%"))
@@ -64,7 +65,7 @@ impl<'a> Parser<'a> {
         let word = self.folded_word()?;
         let is_open_after = self.scanner.accept_adjacent("*");
         if is_open_before || is_open_after {
-            let pattern = Pattern::around(is_open_before, &word, is_open_after)?;
+            let pattern = Pattern::around(is_open_before, (&word, true), is_open_after)?;
             return Ok(Some(self.leaf(scope, Matcher::Pattern(pattern))));
         }
         let mut words = Vec::new();
@@ -195,13 +196,14 @@ impl<'a> Parser<'a> {
         };
         self.scanner.peek();
         if let Some(pattern) = self.wildcard()? {
-            return Pattern::parse(&normalize(pattern)).map(Matcher::Pattern);
+            return Pattern::parse(&normalize(pattern), !keeps_case).map(Matcher::Pattern);
         }
         let is_open_before = self.scanner.accept_adjacent("*");
         let tag = normalize(&self.tag_text()?);
         let is_open_after = self.scanner.accept("*");
         if is_open_before || is_open_after {
-            return Pattern::around(is_open_before, &tag, is_open_after).map(Matcher::Pattern);
+            return Pattern::around(is_open_before, (&tag, !keeps_case), is_open_after)
+                .map(Matcher::Pattern);
         }
         if tag.is_empty() {
             self.check_empty(field.as_slice())?;

@@ -216,10 +216,13 @@ fn find_marks(
         let mut term = None;
         language.for_each_word(&text[bytes.clone()], &mut |folded| {
             let stem = [&[STEM_MARK], &*language.stem(folded)].concat();
-            term = term.or(terms
-                .iter()
-                .position(|terms| terms.matcher.matches(folded, &stem)));
+            let matches = |(at, terms): (usize, &&Terms)| {
+                let matches = terms.matcher.matches(folded, &stem, meter);
+                matches.map(|matches| matches.then_some(at)).transpose()
+            };
+            term = (term.take()).or_else(|| terms.iter().enumerate().find_map(matches));
         });
+        let term = term.transpose()?;
         start = bytes.end + 1;
         word += usize::from(!bytes.is_empty());
         if let Some(term) = term {

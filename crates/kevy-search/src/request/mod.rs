@@ -167,7 +167,7 @@ impl Request {
         let root = Node::Terms(Terms {
             fields: [position].into(),
             is_text: false,
-            matcher: Matcher::Pattern(Pattern::parse(b"*")?),
+            matcher: Matcher::Pattern(Pattern::parse(b"*", false)?),
         });
         Ok(options.request(
             Command::TagValues,
@@ -222,7 +222,7 @@ impl Request {
         matches!(&self.command, Command::SpellCheck(spelling) if spelling.has_dictionaries())
     }
 
-    /// Whether the query names a field that `FT.ALTER` has added, and that is not indexed for all keys yet.
+    /// Whether the query searches a field that `FT.ALTER` has added, and that is not indexed for all keys yet.
     pub fn needs_unready_field(&self) -> bool {
         let ready = self.definition.ready_fields();
         ready < self.definition.fields().len() && self.query.searches_from(ready)

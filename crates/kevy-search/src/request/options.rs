@@ -37,7 +37,7 @@ impl<'a> Options<'a> {
             language: definition.language(),
             is_verbatim: false,
             keeps_stop_words: false,
-            text_fields: definition.text_fields().collect(),
+            text_fields: definition.all_text_fields().collect(),
             has_chosen_fields: false,
             synonyms,
             proximity: Proximity::default(),
@@ -89,11 +89,12 @@ impl<'a> Options<'a> {
                         .any(|name| name == self.definition.fields()[*field].name())
                 };
                 context.has_chosen_fields = names.len() > 0;
-                context.text_fields = if context.has_chosen_fields {
-                    self.definition.all_text_fields().filter(is_named).collect()
-                } else {
-                    self.definition.text_fields().collect()
-                };
+                let is_searched = |field: &usize| names.len() == 0 || is_named(field);
+                context.text_fields = self
+                    .definition
+                    .all_text_fields()
+                    .filter(is_searched)
+                    .collect();
             }
             b"SCORER" => {
                 let name = words.value("SCORER")?;

@@ -167,7 +167,7 @@ impl Keyspace {
             .is_some_and(|catalog| catalog.is_building(name))
     }
 
-    /// Whether a query must wait for the build of its index. After an `FT.ALTER` it does only if it names one of the new fields.
+    /// Whether a query must wait for the build of its index. After an `FT.ALTER` it does only if it searches one of the new fields.
     pub(crate) fn lacks_fields_for(&self, args: Args<'_>) -> bool {
         // The default dialect is not known here. A query that is invalid in one names no field there.
         let is_unsuited = |dialect| {
