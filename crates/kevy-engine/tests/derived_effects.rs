@@ -238,3 +238,22 @@ fn replay_cost_is_estimated_from_the_input_bytes_that_a_request_reads() {
     );
     assert_eq!(read_by("ZRANGESTORE to z 0 1"), 0);
 }
+
+#[test]
+fn a_redis_replica_gets_the_result_of_a_request_whose_numbers_it_may_read_otherwise() {
+    let mut primary = Primary::filled(Partition::default(), "");
+    primary.keyspace.derive_for_redis(true);
+    for (line, is_derived) in [
+        ("ZUNIONSTORE to 2 z a WEIGHTS 2 -0.5 AGGREGATE MAX", true),
+        ("ZUNIONSTORE to 2 z a WEIGHTS 0x10 1", false),
+        ("ZINTERSTORE to 2 z z WEIGHTS 1 1e-320", false),
+        ("ZRANGESTORE to z (1.5 +inf BYSCORE", true),
+        ("ZRANGESTORE to z 0x1 infinity BYSCORE", false),
+        ("SORT a ALPHA STORE to", true),
+        ("SORT a STORE to", false),
+    ] {
+        let effects = primary.run(line);
+        assert!(!effects.is_empty(), "{line}");
+        assert_eq!(effects == ["DERIVE"], is_derived, "{line}");
+    }
+}

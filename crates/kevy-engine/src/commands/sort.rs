@@ -74,8 +74,9 @@ fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), Err
         answer(cx, chosen, &options.gets, |_, value| found.push(value));
         // Only a sort without `BY` or `GET` may be logged as a command, because patterns read keys
         // that the request does not name.
-        let is_plain =
-            matches!(options.order, Order::By { pattern: None, .. }) && options.gets.is_empty();
+        // Redis and Valkey differ in the elements that they take for numbers.
+        let is_plain = options.gets.is_empty()
+            && matches!(options.order, Order::By { pattern: None, alphabetic } if alphabetic || !cx.keyspace.derives_for_redis());
         let from = Derivation {
             request: args,
             inputs: args.skip(1).first(1),

@@ -65,6 +65,11 @@ impl Keyspace {
         self.deriving.is_for_redis = is_for_redis;
     }
 
+    /// Whether a Redis replica runs the requests that are logged in place of their results.
+    pub(crate) fn derives_for_redis(&self) -> bool {
+        self.deriving.is_for_redis
+    }
+
     /// Whether every replica can copy the value of `key`. A Redis may lack a current one while it awaits a
     /// [resend](crate::types::StaleKeys).
     pub(super) fn is_copyable(&self, key: &[u8]) -> bool {
@@ -130,17 +135,41 @@ impl Keyspace {
     }
 }
 
+/// Whether every Redis and Valkey reads `text` as the same number. They differ in hexadecimal numbers, white space and extreme exponents.
+fn is_plain_number(text: &[u8]) -> bool {
+    const MOST_DIGITS: usize = 20;
+    let digits = text.strip_prefix(b"-").unwrap_or(text);
+    let is_whole = |part: &[u8]| {
+        (1..=MOST_DIGITS).contains(&part.len()) && part.iter().all(u8::is_ascii_digit)
+    };
+    matches!(text, b"inf" | b"+inf" | b"-inf")
+        || digits.splitn(2, |byte| *byte == b'.').all(is_whole)
+}
+
 impl Derivation<'_> {
-    /// Whether Redis 7.0 knows the request, and stores the same bytes. The result of `PFMERGE` has a cache in its header.
+    /// Whether Redis 7.0 and Valkey know the request, and store the same bytes. The result of `PFMERGE` has a cache in its header.
     fn is_portable(&self) -> bool {
         let is = |at, word: &str| self.request.at(at).eq_ignore_ascii_case(word.as_bytes());
         if is(0, "BITOP") {
             ["AND", "OR", "XOR", "NOT"]
                 .iter()
                 .any(|operation| is(1, operation))
+        } else if is(0, "ZRANGESTORE") {
+            let is_by_score = (5..self.request.len()).any(|at| is(at, "BYSCORE"));
+            let bound = |at| {
+                self.request
+                    .at(at)
+                    .strip_prefix(b"(")
+                    .unwrap_or(self.request.at(at))
+            };
+            !is_by_score || [3, 4].map(bound).into_iter().all(is_plain_number)
+        } else if is(0, "ZUNIONSTORE") || is(0, "ZINTERSTORE") {
+            let words = ["WEIGHTS", "AGGREGATE", "SUM", "MIN", "MAX"];
+            (3 + self.inputs.len()..self.request.len()).all(|at| {
+                words.iter().any(|word| is(at, word)) || is_plain_number(self.request.at(at))
+            })
         } else {
-            let mut options = 1..self.request.len().saturating_sub(1);
-            !(is(0, "PFMERGE") || options.any(|at| is(at, "AGGREGATE") && is(at + 1, "COUNT")))
+            !is(0, "PFMERGE")
         }
     }
 
