@@ -3,6 +3,9 @@
 //! Huge pages avoid most TLB misses in a large keyspace. But each thread's first use of a size class may then take 2 MB, far more than a
 //! small keyspace needs. Near `maxmemory` they are disabled again, so that a buffer or a gap does not occupy a whole huge page; existing
 //! ones stay. Shards also suspend them while they write a snapshot or copy a large value.
+//!
+//! They are also off while the heap is well below its peak and is not growing. It then has holes, and the kernel would fill those in the
+//! background to form huge pages.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::LazyLock;
@@ -14,6 +17,12 @@ const BASE_BYTES: u64 = 40 << 20;
 const SHARD_BYTES: u64 = 8 << 20;
 /// Huge pages are turned off this far below `maxmemory`, plus [`SHARD_BYTES`] for each shard.
 const MARGIN_BYTES: u64 = 48 << 20;
+
+/// The heap counts as having holes once it is this much below its peak, plus the peak divided by the second number.
+const HOLES: (u64, u64) = (8 << 20, 64);
+/// A heap with holes gets huge pages for so many checks after it has grown by so many bytes from one check to the next. Only new data
+/// does that while they are off.
+const GROWTH: (u8, u64) = (3, 2 << 20);
 
 /// The thresholds assume huge pages of at most this size. Arm hosts with larger base pages have ones of 32 or 512 MB.
 const LARGEST_PAGE_BYTES: u64 = 2 << 20;
@@ -48,12 +57,25 @@ pub(super) struct HugePages {
     are_wanted: bool,
     is_suspended: bool,
     are_on: bool,
+    peak_bytes: u64,
+    last_bytes: u64,
+    /// For how many more checks the heap counts as growing.
+    growing_checks: u8,
 }
 
 impl HugePages {
     /// Enables huge pages if the resident size is large but not close to `maxmemory` (`limit_bytes`), and disables them otherwise.
     pub(super) fn adjust(&mut self, resident_bytes: u64, limit_bytes: u64, shards: u16) {
+        self.peak_bytes = self.peak_bytes.max(resident_bytes);
+        let has_holes = self.peak_bytes - resident_bytes > HOLES.0 + self.peak_bytes / HOLES.1;
+        let before = std::mem::replace(&mut self.last_bytes, resident_bytes);
+        self.growing_checks = if resident_bytes >= before + GROWTH.1 {
+            GROWTH.0
+        } else {
+            self.growing_checks.saturating_sub(1)
+        };
         self.are_wanted = are_wanted(self.are_wanted, resident_bytes, shards)
+            && (!has_holes || self.growing_checks > 0)
             && !is_near(limit_bytes, resident_bytes, shards);
         self.switch();
     }
@@ -110,6 +132,19 @@ mod tests {
         assert!(!pages.are_on);
         pages.resume();
         assert!(pages.are_on);
+    }
+
+    #[test]
+    fn a_heap_that_has_shrunk_has_huge_pages_only_while_it_grows_again() {
+        let mut pages = HugePages::default();
+        let megabytes = [
+            500, 500, 500, 500, 490, 200, 201, 220, 220, 220, 220, 499, 499, 499, 499,
+        ];
+        let are_on = megabytes.map(|megabytes: u64| {
+            pages.adjust(megabytes << 20, 0, 2);
+            u8::from(pages.are_on)
+        });
+        assert_eq!(are_on, [1, 1, 1, 1, 1, 0, 0, 1, 1, 1, 0, 1, 1, 1, 1]);
     }
 
     #[test]
