@@ -25,8 +25,14 @@ fn compile_mimalloc() {
     let headers = std::env::var("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys sets it");
     let mut build = cc::Build::new();
     build.include(&headers).include(format!("{headers}/../src"));
-    build.define("MI_DEBUG", "0").define("NDEBUG", None);
-    build.define("MI_BUILD_RELEASE", None);
+    // `.ci/full allocator` sets this. Padding would change the size classes.
+    println!("cargo::rerun-if-env-changed=KEVY_MIMALLOC_ASSERTIONS");
+    if std::env::var_os("KEVY_MIMALLOC_ASSERTIONS").is_some() {
+        build.define("MI_DEBUG", "2").define("MI_PADDING", "0");
+    } else {
+        build.define("MI_DEBUG", "0").define("NDEBUG", None);
+        build.define("MI_BUILD_RELEASE", None);
+    }
     build.flag("-ftls-model=initial-exec").file(SOURCE);
     build.warnings(false).compile("mimalloc_internals");
 }
