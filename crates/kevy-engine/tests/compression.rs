@@ -296,3 +296,32 @@ fn steady_writes_of_other_values_do_not_keep_old_ones_plain() {
     }
     assert_eq!(store.codec.values(), 5000);
 }
+
+#[test]
+fn commands_compress_what_they_expand_once_the_keyspace_has_grown_by_its_allowance() {
+    let mut store = Store::new();
+    (0..1000).for_each(|key| store.run(&format!("SETRANGE {key} 20000 x")));
+    store.pass(60);
+    let before = store.keyspace.used_bytes();
+    store.keyspace.limit_plain_values(100_000, 100_000);
+    for key in (0..1000).chain(0..1000) {
+        store.run(&format!("APPEND {key} x"));
+        assert!(store.keyspace.used_bytes() < before + 300_000);
+    }
+}
+
+#[test]
+fn large_values_that_are_used_often_stay_plain_only_within_their_bytes() {
+    let mut store = Store::new();
+    (0..1000).for_each(|key| store.run(&format!("SET {key} v")));
+    store.pass(60);
+    for key in (0..2000).map(|count| count % 20) {
+        store.run(&format!("SETRANGE hot:{key} 20000 x"));
+    }
+    store.pass(0);
+    assert_eq!(store.codec.values(), 0);
+    store.keyspace.limit_plain_values(usize::MAX, 100_000);
+    assert!(store.keyspace.compression_backlog(Urgency::Memory) > 200);
+    store.drain(Urgency::Memory);
+    assert!((15..20).contains(&store.codec.values()));
+}

@@ -5,21 +5,22 @@
 //! Neither compressing nor expanding causes an effect, an event or an access.
 
 mod steps;
+mod warm;
 
 use super::heat::Heat;
 use super::{Entry, Keyspace, TableId};
-use crate::compression::{Codec, Mode, SHORTEST_BYTES, Urgency};
+use crate::compression::{Codec, Mode, SHORTEST_BYTES, STEP_BYTES, Urgency};
 use crate::segmented::Place;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use kevy_proto::time::Instant;
+use warm::Warm;
 
 /// The queue of written keys holds an eighth of all keys, but a number within these bounds. A scan finds the keys that did not fit.
 const QUEUED_KEYS: (usize, usize) = (2048, 64 * 1024);
-/// Before keys are evicted, values that are used often are compressed down to this part of all keys, or to `LEAST_WARM`.
-const WARM_PART: usize = 32;
-const LEAST_WARM: usize = 64;
+/// In a backlog, this many bytes of values count as one further value.
+const BYTES_PER_VALUE: usize = 1024;
 /// A command keeps this many expanded values cached at a time.
 const CACHED_VALUES: usize = 16;
 /// The scores of all keys are halved this often, so that keys cool down in an idle server too.
@@ -38,9 +39,11 @@ pub(super) struct Compression {
     heat: Heat,
     next_cooling: Instant,
     queue: VecDeque<Name>,
-    /// The keys that stay plain only because they are used often.
-    warm: BTreeSet<Name>,
-    most_warm: usize,
+    /// The size of the values that writes have queued since the queue was last empty.
+    queued_bytes: usize,
+    warm: Warm,
+    /// Each command that ends with more memory in use than this compresses values itself.
+    ceiling_bytes: usize,
     /// The keys that stay plain because a snapshot or a transfer was in the middle of their values.
     captured: BTreeSet<Name>,
     /// The position of the running scan, and whether a further one must follow it.
@@ -93,6 +96,17 @@ impl Keyspace {
         }
     }
 
+    /// Bounds the memory of plain values until the next call. Once the keyspace has grown by `growth_bytes`, each command compresses as
+    /// much as it adds, so that a transaction or a script cannot outrun compression. When memory is short, values that are used often
+    /// stay plain only up to `warm_bytes`.
+    pub fn limit_plain_values(&mut self, growth_bytes: usize, warm_bytes: usize) {
+        let used_bytes = self.used_bytes();
+        if let Some(state) = &mut self.compression {
+            state.ceiling_bytes = used_bytes.saturating_add(growth_bytes);
+            state.warm.limit_bytes(warm_bytes);
+        }
+    }
+
     /// Does the periodic work of compression. Until the next call, values that become plain may take `spare_bytes` more memory. Returns how
     /// many values were expanded for commands since the last call.
     pub fn tend_compression(&mut self, now: Instant, spare_bytes: usize) -> u64 {
@@ -102,7 +116,7 @@ impl Keyspace {
             return 0;
         };
         state.spare_bytes = spare_bytes;
-        state.most_warm = (keys / WARM_PART).max(LEAST_WARM);
+        state.warm.fit(keys);
         state.codec.tend();
         state.heat.fit(keys);
         if now >= state.next_cooling {
@@ -110,8 +124,7 @@ impl Keyspace {
             state.heat.cool();
         }
         if state.heat.take_cooled() {
-            let cooled = (state.warm).extract_if(.., |name| !state.heat.is_warm(name.1));
-            state.queue.extend(cooled);
+            (state.warm).move_cooled(|hash| state.heat.is_warm(hash), &mut state.queue);
             state.queue.extend(core::mem::take(&mut state.captured));
         }
         if state.queue.is_empty() {
@@ -121,7 +134,7 @@ impl Keyspace {
         core::mem::take(&mut state.expansions)
     }
 
-    /// About how many values wait for a step of this urgency. A scan counts as many.
+    /// About how many values wait for a step of this urgency. A scan counts as many, and so does a large value.
     #[inline]
     pub fn compression_backlog(&self, urgency: Urgency) -> usize {
         (self.compression.as_ref()).map_or(0, |state| state.backlog(urgency))
@@ -189,8 +202,9 @@ impl Keyspace {
         if state.queue.len() >= (keys / 8).clamp(QUEUED_KEYS.0, QUEUED_KEYS.1) {
             state.needs_scan = true;
         } else if state.spares(hash, Urgency::Background) {
-            state.warm.insert(name);
+            state.warm.insert(name, bytes);
         } else {
+            state.queued_bytes = bytes + usize::from(!state.queue.is_empty()) * state.queued_bytes;
             state.queue.push_back(name);
         }
     }
@@ -238,12 +252,33 @@ impl Keyspace {
             return;
         };
         let (is_eager, is_loading) = (state.mode == Mode::Eager, state.is_loading);
+        let ceiling_bytes = state.ceiling_bytes;
         self.drop_cached_values();
+        if self.used_bytes().saturating_sub(STEP_BYTES) > ceiling_bytes {
+            self.compress_down_to(ceiling_bytes);
+        }
         while is_eager && self.compression_backlog(Urgency::Memory) > 0 {
             self.continue_compression(Urgency::Memory);
         }
         if is_loading {
             self.compress_loaded();
+        }
+    }
+
+    /// Does work in proportion to the excess over the ceiling. What that does not remove raises the ceiling, so that values which do not
+    /// compress are paid for only once.
+    #[cold]
+    fn compress_down_to(&mut self, ceiling_bytes: usize) {
+        for _ in 0..2 * (self.used_bytes() - ceiling_bytes) / STEP_BYTES {
+            if self.used_bytes() <= ceiling_bytes || self.compression_backlog(Urgency::Memory) == 0
+            {
+                break;
+            }
+            self.continue_compression(Urgency::Memory);
+        }
+        let used_bytes = self.used_bytes();
+        if let Some(state) = &mut self.compression {
+            state.ceiling_bytes = ceiling_bytes.max(used_bytes);
         }
     }
 
@@ -310,8 +345,9 @@ impl Compression {
             heat: Heat::default(),
             next_cooling: Instant::default(),
             queue: VecDeque::new(),
-            warm: BTreeSet::new(),
-            most_warm: LEAST_WARM,
+            queued_bytes: 0,
+            warm: Warm::default(),
+            ceiling_bytes: usize::MAX,
             captured: BTreeSet::new(),
             scan: None,
             needs_scan: true,
@@ -338,12 +374,9 @@ impl Compression {
         if is_scanning || self.codec.wanted_class().is_some() {
             return QUEUED_KEYS.1;
         }
-        let spared = match urgency {
-            Urgency::Background => usize::MAX,
-            Urgency::Memory => self.most_warm,
-            Urgency::LastResort => 0,
-        };
-        self.queue.len() + self.warm.len().saturating_sub(spared)
+        let (warm, warm_bytes) = self.warm.excess(urgency);
+        let queued_bytes = usize::from(!self.queue.is_empty()) * self.queued_bytes;
+        self.queue.len() + warm + (queued_bytes + warm_bytes) / BYTES_PER_VALUE
     }
 
     /// Whether a plain value stays so because it is used often.
@@ -370,8 +403,9 @@ impl Compression {
             && self.heat.is_hot(name.1)
             && let Some(place) = keyspace.find_named(name)
         {
-            self.spare_bytes = self.spare_bytes.saturating_sub(keyspace.expand_at(place));
-            self.warm.insert(name);
+            let bytes = keyspace.expand_at(place);
+            self.spare_bytes = self.spare_bytes.saturating_sub(bytes);
+            self.warm.insert(name, bytes);
         }
     }
 }

@@ -19,6 +19,9 @@ const UNLIMITED_SPARE_BYTES: u64 = 64 << 20;
 const FULL_CACHE_PART: u64 = 1024;
 /// After compression is turned off, values stay compressed as far as needed to keep the limit divided by this number free.
 const FREE_PART: u64 = 8;
+/// Under a memory limit, the keys may outgrow it by the limit divided by this number in each cron, before commands compress values
+/// themselves. Values that are used often may take as much while memory is short.
+const PLAIN_PART: u64 = 32;
 /// How often the dictionaries without values are looked for.
 const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -49,8 +52,15 @@ impl Shard {
             self.review_reserve();
         }
         let spare_bytes = self.spare_bytes(mode) / u64::from(self.shards());
+        let share = |bytes: u64| (bytes / u64::from(self.shards())) as usize;
+        let plain_bytes = (self.env.memory_limit_bytes()).map(|limit| share(limit / PLAIN_PART));
+        let plain_bytes = plain_bytes.unwrap_or(usize::MAX);
         let keyspace = &mut self.stores.own().keyspace;
         set_compression(keyspace, &dictionaries, mode);
+        keyspace.limit_plain_values(
+            plain_bytes.saturating_add(spare_bytes as usize),
+            plain_bytes,
+        );
         dictionaries.count_expansions(keyspace.tend_compression(now, spare_bytes as usize));
         let next_step = self.lifecycle.memory.compression.next_step;
         self.schedule_compression(next_step.unwrap_or(now));

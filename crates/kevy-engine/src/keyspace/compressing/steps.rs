@@ -72,7 +72,7 @@ impl Compression {
         } else if let Some(name) = self.queue.pop_front() {
             self.scan_delay = self.scan_delay.saturating_sub(1);
             self.convert(keyspace, name, urgency, work);
-        } else if let Some(name) = self.warm.pop_first() {
+        } else if let Some(name) = self.warm.pop() {
             debug_assert_ne!(urgency, Urgency::Background);
             self.convert(keyspace, name, Urgency::LastResort, work);
         }
@@ -184,7 +184,7 @@ impl Compression {
             // A snapshot or a transfer is in the middle of the value. The next cooling queues it again.
             self.captured.insert(name);
         } else if self.spares(name.1, urgency) {
-            self.warm.insert(name);
+            self.warm.insert(name, entry.memory_bytes());
         } else if entry.deadline() != Some(HIDDEN_AT)
             && !entry.is_incompressible()
             && !is_staging_key(entry.key())
