@@ -1,5 +1,5 @@
-//! `--footprint`: the peak of resident memory under `maxmemory`, through churn, a snapshot, a full sync and shifts of the values' size, by
-//! the number of shards.
+//! `--footprint`: the peak of resident memory under `maxmemory`, through churn, a snapshot, a full sync, shifts of the values' size,
+//! compression and restarts, by the number of shards. It also measures how far an idle server grows again.
 
 use kevy_proto::rng::Rng;
 use serde::Serialize;
@@ -23,6 +23,12 @@ const VALUE_BYTES: (u64, u64) = (100, 4000);
 const SHIFTS: [u64; 8] = [1000, 700, 2000, 300, 30_000, 20_000, 100, 300_000];
 /// How many clients write those values at the same time.
 const SHIFTING_CLIENTS: u64 = 4;
+/// How long the resident size of an idle server is watched. The kernel looks for huge pages to form every ten seconds.
+const IDLE: Duration = Duration::from_secs(25);
+/// How far it may grow meanwhile.
+const IDLE_GROWTH_MIB: u64 = 4;
+/// The size of the values that compress.
+const TEXT_BYTES: u64 = 20_000;
 /// How long a snapshot or a full sync may take.
 const PATIENCE: Duration = Duration::from_mins(5);
 
@@ -50,7 +56,11 @@ struct Row {
     primary_mib: u64,
     replica_mib: u64,
     shifts_mib: u64,
+    compressed_mib: u64,
+    restart_mib: u64,
     promised_mib: u64,
+    /// The growth from the lowest resident size after most keys were deleted.
+    idle_growth_mib: u64,
 }
 
 pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<Findings, Error> {
@@ -68,7 +78,10 @@ pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<F
         "primary",
         "replica",
         "shifts",
+        "compressed",
+        "restart",
         "promised",
+        "idle growth",
     ];
     let mut cells = vec![head.map(String::from).to_vec()];
     cells.extend(rows.iter().map(|row| {
@@ -80,26 +93,41 @@ pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<F
             row.primary_mib,
             row.replica_mib,
             row.shifts_mib,
+            row.compressed_mib,
+            row.restart_mib,
             row.promised_mib,
+            row.idle_growth_mib,
         ];
         figures.map(|figure| figure.to_string()).to_vec()
     }));
     harness.publish(&aligned(&cells, 0), &rows)?;
-    let broken = rows
-        .iter()
-        .filter(|row| row.primary_mib.max(row.replica_mib).max(row.shifts_mib) > row.promised_mib);
+    let is_broken = |row: &&Row| {
+        let peaks = [
+            row.primary_mib,
+            row.replica_mib,
+            row.shifts_mib,
+            row.compressed_mib,
+            row.restart_mib,
+        ];
+        peaks.iter().any(|peak| *peak > row.promised_mib) || row.idle_growth_mib > IDLE_GROWTH_MIB
+    };
     let finding = |row: &Row| {
         format!(
-            "{} shards with {} MiB peak above {} MiB",
+            "{} shards with {} MiB peak above {} MiB, or grow by more than {IDLE_GROWTH_MIB} MiB while idle",
             row.shards, row.maxmemory_mib, row.promised_mib
         )
     };
-    Ok(broken.map(finding).collect())
+    Ok(rows.iter().filter(is_broken).map(finding).collect())
 }
 
 fn measure(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Row, Error> {
-    let shifts_mib = measure_shifts(&start(kevy, mib, shards)?, mib)?;
-    let (primary, replica) = (start(kevy, mib, shards)?, start(kevy, mib, shards)?);
+    let shifts_mib = measure_shifts(&start(kevy, mib, shards, "")?, mib)?;
+    let (compressed_mib, restart_mib) = (
+        measure_compressed(kevy, mib, shards)?,
+        measure_restart(kevy, mib, shards)?,
+    );
+    let idle_growth_mib = measure_idle(&start(kevy, 4 * mib.max(256), shards, "")?, mib)?;
+    let (primary, replica) = (start(kevy, mib, shards, "")?, start(kevy, mib, shards, "")?);
     let (empty_mib, mut writer) = (peak(&primary)?, Writer::new(0));
     writer.write(&replica, mib * MIB * 6 / 5)?;
     writer.write(&primary, mib * MIB * 3)?;
@@ -128,6 +156,9 @@ fn measure(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Row, Error> {
         primary_mib: peak(&primary)?,
         replica_mib: peak(&replica)?,
         shifts_mib,
+        compressed_mib,
+        restart_mib,
+        idle_growth_mib,
         promised_mib: mib * PROMISE.0 / 100 + PROMISE.1,
     })
 }
@@ -149,19 +180,74 @@ fn measure_shifts(server: &Running, mib: u64) -> Result<u64, Error> {
     peak(server)
 }
 
+/// Fills a cache with texts that fit only when they are compressed, and changes all of them in one script.
+fn measure_compressed(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Error> {
+    const CHANGE_ALL: &str =
+        "for key = 0, ARGV[1] - 1 do redis.call('APPEND', 'key:' .. key, 'x') end";
+    let (server, mut writer) = (
+        start(
+            kevy,
+            mib,
+            shards,
+            "--value-compression yes --busy-reply-threshold 600000",
+        )?,
+        Writer::new(0),
+    );
+    let word = |at: usize| format!("word{} ", writer.noise[at] % 8).into_bytes();
+    writer.noise = (0..writer.noise.len() / 8).flat_map(word).collect();
+    writer.lengths = (TEXT_BYTES, TEXT_BYTES);
+    writer.write(&server, 3 * mib * MIB)?;
+    Control::connect(server.addr)?.call(&["EVAL", CHANGE_ALL, "0", &writer.keys.to_string()])?;
+    peak(&server)
+}
+
+/// Starts a cache on a snapshot and a log that together hold three times its `maxmemory`.
+fn measure_restart(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Error> {
+    let directory = tempfile::tempdir().map_err(|error| Error::Reply(error.to_string()))?;
+    let flags = format!("--dir {}", directory.path().display());
+    let (server, mut writer) = (start(kevy, 4 * mib, shards, &flags)?, Writer::new(0));
+    writer.write(&server, 2 * mib * MIB)?;
+    Control::connect(server.addr)?.call(&["SAVE"])?;
+    writer.write(&server, mib * MIB)?;
+    drop(server);
+    peak(&start(kevy, mib, shards, &flags)?)
+}
+
+/// Deletes two thirds of the keys of a server that is far from its limit, and so uses huge pages.
+fn measure_idle(server: &Running, mib: u64) -> Result<u64, Error> {
+    let mut writer = Writer::new(0);
+    writer.write(server, mib.max(256) * MIB)?;
+    let delete = |number: u64, out: &mut Vec<u8>| {
+        let key = format!("key:{}", number + number / 2);
+        out.extend(encode([&b"DEL"[..], key.as_bytes()].into_iter()));
+    };
+    loader::fill(server.addr, 0..writer.keys * 2 / 3, delete, |_| true)?;
+    let (began, mut lowest, mut last) = (Instant::now(), u64::MAX, 0);
+    while began.elapsed() < IDLE {
+        std::thread::sleep(Duration::from_millis(500));
+        last = procfs::resident_bytes(server.pid())?;
+        lowest = lowest.min(last);
+    }
+    Ok((last - lowest).div_ceil(MIB))
+}
+
 fn peak(server: &Running) -> Result<u64, Error> {
     Ok(procfs::peak_resident_bytes(server.pid())?.div_ceil(MIB))
 }
 
 /// Starts a cache that routes work as if each shard had a core.
-fn start(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Running, Error> {
+fn start(kevy: &KevyArgs, mib: u64, shards: u16, more: &str) -> Result<Running, Error> {
     let flags = format!(
-        "--port {{port}} --threads {shards} --assumed-cores {shards} --maxmemory {mib}mb --maxmemory-policy allkeys-lru"
+        "--port {{port}} --threads {shards} --assumed-cores {shards} --maxmemory {mib}mb --maxmemory-policy allkeys-lru {more}"
     );
     let words = [kevy.path.display().to_string()].into_iter();
     let target = Target {
         name: "kevy".into(),
-        launch: Launch::Command(words.chain(flags.split(' ').map(String::from)).collect()),
+        launch: Launch::Command(
+            words
+                .chain(flags.split_whitespace().map(String::from))
+                .collect(),
+        ),
         fsync: None,
         role: None,
     };
