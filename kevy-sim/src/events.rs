@@ -92,6 +92,7 @@ fn mark_of(event: NodeEvent<'_>) -> Option<Mark> {
 fn name_of(event: NodeEvent<'_>) -> Option<&'static str> {
     Some(match event {
         NodeEvent::JobCommitted => "job_commits",
+        NodeEvent::JobDelayed => "job_waits_for_its_time",
         NodeEvent::JobConflicted => "job_meets_a_write",
         NodeEvent::JobMetSnapshot => "job_meets_a_snapshot",
         NodeEvent::JobReplayed => "replica_uses_a_job",

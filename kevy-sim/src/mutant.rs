@@ -142,6 +142,8 @@ pub enum Mutant {
     LateJob,
     /// The result of a job is committed although its keys have changed.
     UnvalidatedJob,
+    /// The result of a job is committed at another time than its script has seen.
+    OutdatedJob,
     /// The reply of a job does not wait until the writes that it shows are settled.
     UnsettledJob,
     /// A member commits a job to a scope that it does not write.
@@ -219,6 +221,7 @@ impl Mutant {
             Self::SplitBallot => Mutation::SplitBallot,
             Self::LateJob => Mutation::LateJob,
             Self::UnvalidatedJob => Mutation::UnvalidatedJob,
+            Self::OutdatedJob => Mutation::OutdatedJob,
             Self::UnsettledJob => Mutation::UnsettledJob,
             Self::UnadmittedJob => Mutation::UnadmittedJob,
             Self::ShownUnloaded => Mutation::ShownUnloaded,

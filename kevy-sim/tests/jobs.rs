@@ -63,8 +63,9 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 #[test]
 fn jobs_meet_writes_snapshots_and_replicas() {
-    let cases: [(seeds::Kind, &str); 4] = [
+    let cases: [(seeds::Kind, &str); 5] = [
         (serializable, "job_commits"),
+        (serializable, "job_waits_for_its_time"),
         (serializable, "job_meets_a_write"),
         (replication, "job_meets_a_snapshot"),
         (replication, "replica_uses_a_job"),
@@ -77,10 +78,11 @@ fn jobs_meet_writes_snapshots_and_replicas() {
 
 #[test]
 fn each_mistake_in_a_job_is_caught() {
-    let cases: [(Mutant, seeds::Kind); 4] = [
+    let cases: [(Mutant, seeds::Kind); 5] = [
         (Mutant::UnadmittedJob, scopes),
         (Mutant::LateJob, serializable),
         (Mutant::UnvalidatedJob, serializable),
+        (Mutant::OutdatedJob, serializable),
         (Mutant::UnsettledJob, registers),
     ];
     for (mutant, kind) in cases {

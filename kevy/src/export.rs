@@ -105,7 +105,7 @@ impl Export {
         };
         let mut progress = Progress::new("export: reading", self.size_bytes()?);
         let mut disk = ProgressDisk::new(&self.dir, &mut progress, 0);
-        let (keyspaces, changes, copies) = block_on(load_with_scopes(&mut disk, &opener))
+        let (keyspaces, changes, copies) = block_on(load_with_scopes(&mut disk, &opener, None))
             .map_err(|fault| TransferError::data(&self.dir, &fault))?;
         check_scopes(copies.as_ref(), self.allow_partial)?;
         let mut contents = Contents {

@@ -18,6 +18,7 @@ mod memory;
 mod metrics;
 mod reset;
 mod server;
+mod spill_file;
 mod startup;
 mod top;
 mod transfer;

@@ -380,6 +380,15 @@ fn describe_process(file: Option<PathBuf>) -> Process {
         startup_bytes: usage::anonymous_bytes(),
         rewrite_config: Some(config_file::rewrite),
         set_log_level: Some(logging::set_level),
+        free_bytes: Some(|directory| {
+            let volume = nix::sys::statvfs::statvfs(directory).ok()?;
+            Some(
+                volume
+                    .blocks_available()
+                    .saturating_mul(volume.fragment_size()),
+            )
+        }),
+        declined_snapshot: Arc::default(),
         scripts: Arc::default(),
     }
 }

@@ -35,6 +35,9 @@ pub(crate) enum TransferError {
         /// The error from the operating system.
         error: io::Error,
     },
+    /// A command that had to wait in a temporary file has failed.
+    #[error("cannot replay the command {0}")]
+    Spilled(String),
     /// A file cannot be written.
     #[error("cannot write {}: {error}", path.display())]
     Write {

@@ -174,3 +174,17 @@ pub fn poll<T>(mut ready: impl FnMut() -> Option<T>) -> Option<T> {
 fn read_lossy(path: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }
+
+/// Compiles C source into a shared library in `folder` that a server can preload, and returns its path.
+///
+/// # Panics
+/// When it does not compile.
+pub fn compile_library(source: &str, folder: &Path) -> PathBuf {
+    std::fs::write(folder.join("source.c"), source).expect("the folder is writable");
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o", "preloaded.so", "source.c", "-ldl"])
+        .current_dir(folder)
+        .status();
+    assert!(compiled.expect("a C compiler is installed").success());
+    folder.join("preloaded.so")
+}

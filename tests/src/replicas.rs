@@ -1,6 +1,7 @@
 //! Primaries and replicas: nodes whose replication ports and files outlive their processes, and how two of them are compared.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use tempfile::TempDir;
@@ -21,6 +22,7 @@ pub struct Node {
     threads: u16,
     config: String,
     ports: PortRange,
+    preload: Option<PathBuf>,
     running: Option<Server>,
     resting: Option<TempDir>,
 }
@@ -52,6 +54,7 @@ impl Node {
             threads,
             config,
             ports: ports::free_ports(threads.max(MOST_THREADS)),
+            preload: None,
             running: None,
             resting: Some(TempDir::new().expect("a temporary directory")),
         };
@@ -70,6 +73,7 @@ impl Node {
         let config = format!("[replication]\nlisten_port_base = {base}\n{}", self.config);
         fs::write(&path, config).expect("the directory is writable");
         let spec = Spec::threads(self.threads).durable();
+        let spec = self.preload.iter().cloned().fold(spec, Spec::preload);
         self.running = Some(spec.arg("--config").arg(path).start_in(directory));
     }
 
@@ -77,6 +81,11 @@ impl Node {
     pub fn set_threads(&mut self, threads: u16) {
         assert!(threads <= MOST_THREADS, "it has too few ports");
         self.threads = threads;
+    }
+
+    /// Sets the shared library that it preloads from its next start on.
+    pub fn set_preload(&mut self, library: PathBuf) {
+        self.preload = Some(library);
     }
 
     /// Kills it (`SIGKILL`) and waits for its end.

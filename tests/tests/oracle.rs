@@ -5,6 +5,7 @@
 //! `KEVY_ORACLE_SEED=$RANDOM KEVY_ORACLE_COMMANDS=1000000 cargo test -p kevy-tests oracle::`.
 
 mod hot_keys;
+mod together;
 
 use std::collections::BTreeSet;
 

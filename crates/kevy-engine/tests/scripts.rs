@@ -19,6 +19,7 @@
 use crate::compression::RunLengths;
 use crate::readable;
 use bytes::BytesMut;
+use kevy_engine::commands::reads_clock;
 use kevy_engine::compression::Mode;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{AccessTracking, Entry, ExpiryMode, Keyspace};
@@ -34,15 +35,28 @@ const START_MS: i64 = 1_700_000_000_000;
 
 #[test]
 fn every_test_script_gives_its_expected_replies() {
-    run_all(false);
+    run_all(Variant::Plain);
 }
 
 #[test]
 fn every_test_script_gives_the_same_replies_when_all_values_are_compressed() {
-    run_all(true);
+    run_all(Variant::Compressed);
 }
 
-fn run_all(compresses: bool) {
+#[test]
+fn a_request_that_is_not_said_to_read_the_clock_gives_the_same_reply_at_another_time() {
+    run_all(Variant::OtherTime);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Variant {
+    Plain,
+    Compressed,
+    OtherTime,
+}
+
+fn run_all(variant: Variant) {
+    let compresses = variant == Variant::Compressed;
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<PathBuf> = std::fs::read_dir(directory)
         .expect("the directory of scripts")
@@ -62,7 +76,7 @@ fn run_all(compresses: bool) {
     assert!(!paths.is_empty(), "no scripts found");
     let failures: Vec<String> = paths
         .iter()
-        .filter_map(|path| run(path, compresses).err())
+        .filter_map(|path| run(path, variant).err())
         .collect();
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
@@ -137,11 +151,13 @@ fn replies(text: &str, version: RespVersion) -> Vec<(Vec<u8>, BytesMut)> {
     replies
 }
 
-fn run(path: &Path, compresses: bool) -> Result<(), String> {
+fn run(path: &Path, variant: Variant) -> Result<(), String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let text = std::fs::read_to_string(path).map_err(|e| format!("{name}: {e}"))?;
     let mut script = Script::new(&text);
-    if compresses {
+    // Every access stamps its key with the time, which only `OBJECT IDLETIME` shows.
+    script.engine.shifts_clock = variant == Variant::OtherTime && !text.contains("IDLETIME");
+    if variant == Variant::Compressed {
         RunLengths::install(&mut script.engine.keyspace, Mode::Eager);
     }
     let mut faults = String::new();
@@ -247,6 +263,8 @@ struct Engine {
     keyspace: Keyspace,
     effects: Effects,
     now: Now,
+    /// Requests on keys run a little earlier than `now`, unless they are said to read the clock or something may expire.
+    shifts_clock: bool,
 }
 
 impl Engine {
@@ -258,6 +276,7 @@ impl Engine {
                 monotonic: Instant::default(),
                 unix: UnixMillis(START_MS),
             },
+            shifts_clock: false,
         }
     }
 
@@ -281,12 +300,20 @@ impl Engine {
 
     fn call(&mut self, version: RespVersion, arguments: &[Vec<u8>]) -> BytesMut {
         let request = RequestBuffer::from_slices(arguments.iter().map(Vec::as_slice));
-        let mut out = BytesMut::new();
+        let (mut out, mut now) = (BytesMut::new(), self.now);
+        let is_timeless =
+            |command: &Command| command.group != "search" && !reads_clock(command, request.args());
+        if self.shifts_clock
+            && now.unix.0 == START_MS
+            && find(request.args()).is_ok_and(is_timeless)
+        {
+            now.unix.0 -= 1234;
+        }
         let mut context = Context {
             keyspace: &mut self.keyspace,
             reply: Encoder::new(&mut out, version),
             effects: &mut self.effects,
-            now: self.now,
+            now,
             wait: None,
         };
         match find(request.args()) {

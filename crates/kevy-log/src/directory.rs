@@ -16,6 +16,7 @@ use super::rollback::{read_checkpoint, roll_back};
 use super::successor;
 use super::texts::{read_layout, read_manifests};
 use crate::Disk;
+use crate::Spill;
 use crate::backlog::file::kept_files;
 use crate::old::conversion::{convert, survey_logs};
 use bytes::Bytes;
@@ -119,21 +120,23 @@ pub async fn load_with_libraries(
     disk: &mut impl Disk,
     opener: &Opener,
 ) -> Result<(Vec<Keyspace>, Vec<RequestBuffer>), DirectoryFault> {
-    let (keyspaces, libraries, _) = load_with_scopes(disk, opener).await?;
+    let (keyspaces, libraries, _) = load_with_scopes(disk, opener, None).await?;
     Ok((keyspaces, libraries))
 }
 
 /// Like [`load_with_libraries`], but also returns the state of each scope's copy, if the directory is that of a member with scopes.
+/// The keys of the first keyspace that exceed the ceiling of `spill` go there.
 ///
 /// # Errors
 /// If a file is missing, unreadable or damaged. Nothing is changed.
 pub async fn load_with_scopes(
     disk: &mut impl Disk,
     opener: &Opener,
+    spill: Option<&mut Spill>,
 ) -> Result<(Vec<Keyspace>, Vec<RequestBuffer>, Option<Copies>), DirectoryFault> {
     let layout = read_layout(disk).await?;
     let layout = layout.ok_or_else(|| DirectoryFault::Missing(LAYOUT_FILE.to_owned()))?;
-    let loaded = load(disk, layout, opener, |_, _| {}).await?;
+    let loaded = load(disk, layout, (opener, spill), |_, _| {}).await?;
     Ok((loaded.keyspaces, loaded.libraries, loaded.copies))
 }
 
@@ -292,7 +295,7 @@ pub(super) struct Loaded {
 pub(super) async fn load(
     disk: &mut impl Disk,
     layout: Layout,
-    opener: &Opener,
+    (opener, mut spill): (&Opener, Option<&mut Spill>),
     mut report: impl FnMut(usize, usize),
 ) -> Result<Loaded, DirectoryFault> {
     let images = read_checkpoint(disk, layout).await?;
@@ -310,13 +313,15 @@ pub(super) async fn load(
         [only] => vec![Loader::new(files(layout), only)],
         _ => survey_logs(disk, files(layout), &manifests, end_of).await?,
     };
+    // A spill serves one keyspace, and only earlier releases have written several.
+    spill.take_if(|_| loaders.len() > 1);
     let mut loaded = Loaded::default();
     for (index, loader) in loaders.iter_mut().enumerate() {
         let mut keyspace = Keyspace::new(opener.seed);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let target = Some((&mut keyspace, opener.now));
+        let target = (Some((&mut keyspace, opener.now)), spill.as_deref_mut());
         let report = |_, keys| report(index, keys);
-        loaded.libraries = run_pass(disk, loader, end_of(index), target, report).await?;
+        loaded.libraries = run_pass_spilling(disk, loader, end_of(index), target, report).await?;
         loaded.keyspaces.push(keyspace);
         loaded.copies = loader.copies().cloned();
         loaded.positions.push(loader.replicated().cloned());
@@ -334,7 +339,17 @@ pub async fn run_pass(
     disk: &mut impl Disk,
     loader: &mut Loader,
     end: u64,
-    mut target: Option<(&mut Keyspace, Now)>,
+    target: Option<(&mut Keyspace, Now)>,
+    report: impl FnMut(u64, usize),
+) -> Result<Vec<RequestBuffer>, DirectoryFault> {
+    run_pass_spilling(disk, loader, end, (target, None), report).await
+}
+
+async fn run_pass_spilling(
+    disk: &mut impl Disk,
+    loader: &mut Loader,
+    end: u64,
+    (mut target, mut spill): (Option<(&mut Keyspace, Now)>, Option<&mut Spill>),
     mut report: impl FnMut(u64, usize),
 ) -> Result<Vec<RequestBuffer>, DirectoryFault> {
     let mut libraries = Vec::new();
@@ -352,15 +367,19 @@ pub async fn run_pass(
             if applied.is_ok()
                 && let Some((keyspace, now)) = &mut target
             {
-                applied = replay_selected(keyspace, *now, &requests, |args| {
-                    let is_library = changes_libraries(args);
-                    libraries.extend(is_library.then(|| RequestBuffer::from_args(args)));
-                    !is_library
-                });
+                applied =
+                    replay_selected(keyspace, *now, &requests, spill.as_deref_mut(), |args| {
+                        let is_library = changes_libraries(args);
+                        libraries.extend(is_library.then(|| RequestBuffer::from_args(args)));
+                        !is_library
+                    });
             }
         });
         applied.map_err(|request| DirectoryFault::Request(piece.file.to_string(), request))?;
         let progress = progress.map_err(DirectoryFault::Load)?;
+        if spill.as_deref().is_some_and(Spill::is_used) {
+            loader.skip_snapshot_check();
+        }
         if let Some((keyspace, _)) = &target {
             let checked = loader.check_snapshot(keyspace.len());
             checked.map_err(DirectoryFault::Load)?;

@@ -85,6 +85,7 @@ pub struct Journal {
     is_snapshot_settled: bool,
     /// A disk operation is still in flight for an abandoned snapshot.
     is_abandoned_busy: bool,
+    expendable: endings::Expendable,
     /// The queue of obsolete files to remove or rename. The first operation is in flight if `is_removing`.
     unneeded: VecDeque<(Arc<str>, DiskAction)>,
     is_removing: bool,
@@ -183,6 +184,7 @@ impl Journal {
             archive: None,
             is_snapshot_settled: false,
             is_abandoned_busy: false,
+            expendable: endings::Expendable::default(),
             unneeded: VecDeque::new(),
             is_removing: false,
             pin: pinning::Pin::default(),

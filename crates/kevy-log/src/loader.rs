@@ -218,6 +218,11 @@ impl Loader {
         })
     }
 
+    /// Replaces [`Loader::check_snapshot`] where the keys cannot be counted, because some are in a [`Spill`](crate::Spill).
+    pub fn skip_snapshot_check(&mut self) {
+        self.snapshot_keys = None;
+    }
+
     /// Whether the snapshot has just ended, so that [`Loader::check_snapshot`] needs the number of keys.
     pub fn has_ended_snapshot(&self) -> bool {
         self.snapshot_keys.is_some()

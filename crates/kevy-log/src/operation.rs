@@ -114,12 +114,17 @@ impl DiskFault {
         )
     }
 
-    /// Whether the disk, a quota or a limit on the size of files is exhausted.
-    pub fn is_lack_of_room(&self) -> bool {
+    /// Whether the disk or a quota is exhausted, so that removing other files helps.
+    pub(crate) fn is_full(&self) -> bool {
         matches!(
             self.kind,
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
         )
+    }
+
+    /// Whether the disk, a quota or a limit on the size of files is exhausted.
+    pub fn is_lack_of_room(&self) -> bool {
+        self.is_full() || self.kind == io::ErrorKind::FileTooLarge
     }
 
     /// What the operator should do about a failed write, as a sentence without its full stop.

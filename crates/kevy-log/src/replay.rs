@@ -1,5 +1,6 @@
 //! Applies logged write commands (*effects*) to a keyspace.
 
+use crate::Spill;
 use crate::block::Block;
 use bytes::BytesMut;
 use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
@@ -102,6 +103,35 @@ impl Replayer {
         }
         applied
     }
+
+    /// Applies a logged command or another record of a snapshot in `database`. The error describes it.
+    #[inline]
+    pub(crate) fn apply_record(
+        &mut self,
+        keyspace: &mut Keyspace,
+        effects: &mut Effects,
+        (database, request): (u32, Args<'_>),
+        now: Now,
+    ) -> Result<(), String> {
+        keyspace.select(database);
+        // Snapshots also hold LRU/LFU data and the times of stream consumers, which are not commands.
+        if let Some((key, access)) = Access::parse(request) {
+            keyspace.restore_access(key, access, now.unix);
+            return Ok(());
+        } else if keyspace.restore_consumer(request, now) {
+            return Ok(());
+        }
+        let apply =
+            |effect| self.apply_effect(keyspace, effects, Effect { database, ..effect }, now);
+        match Effect::parse(request).and_then(apply) {
+            Ok(()) => {}
+            // A snapshot may also hold the HNSW graph of a search index. That is rare, so it is checked only once the request has failed
+            // as a command.
+            Err(_) if request.at(0) == GRAPH => keyspace.restore_graphs(request),
+            Err(_) => return Err(describe(request)),
+        }
+        Ok(())
+    }
 }
 
 /// Applies the `requests` of a log entry to `keyspace`, skipping `FUNCTION` commands. The keyspace should not expire
@@ -110,7 +140,24 @@ impl Replayer {
 /// # Errors
 /// A description of the first request that failed. It was logged by a faulty or a newer version.
 pub fn replay(keyspace: &mut Keyspace, now: Now, requests: &Requests<'_>) -> Result<(), String> {
-    replay_selected(keyspace, now, requests, |args| !changes_libraries(args))
+    replay_selected(keyspace, now, requests, None, |args| {
+        !changes_libraries(args)
+    })
+}
+
+/// As [`replay`], but sets aside in `spill` what would take the keyspace beyond its ceiling.
+///
+/// # Errors
+/// As [`replay`], or if the file of `spill` cannot be read.
+pub fn replay_spilling(
+    keyspace: &mut Keyspace,
+    now: Now,
+    requests: &Requests<'_>,
+    spill: &mut Spill,
+) -> Result<(), String> {
+    replay_selected(keyspace, now, requests, Some(spill), |args| {
+        !changes_libraries(args)
+    })
 }
 
 /// As [`replay`], for the requests that `selects` accepts, also within the blocks of a snapshot.
@@ -121,9 +168,15 @@ pub fn replay_selected(
     keyspace: &mut Keyspace,
     now: Now,
     requests: &Requests<'_>,
+    mut spill: Option<&mut Spill>,
     mut selects: impl FnMut(Args<'_>) -> bool,
 ) -> Result<(), String> {
-    replay_within(keyspace, now, requests, &mut selects, false)
+    let is_applied = &mut |keyspace: &mut Keyspace, args: Args<'_>| match &mut spill {
+        _ if !selects(args) => Ok(false),
+        Some(spill) => Ok(!spill.intercept(keyspace, now, split_effect(args))?),
+        None => Ok(true),
+    };
+    replay_within(keyspace, now, requests, is_applied, false)
 }
 
 /// Replays the commands in a compressed snapshot block. Blocks do not nest.
@@ -131,7 +184,7 @@ fn replay_block(
     keyspace: &mut Keyspace,
     now: Now,
     block: &Block<'_>,
-    selects: &mut impl FnMut(Args<'_>) -> bool,
+    selects: &mut impl FnMut(&mut Keyspace, Args<'_>) -> Result<bool, String>,
 ) -> Result<(), String> {
     let replayed = block.expand(|requests| replay_within(keyspace, now, &requests, selects, true));
     replayed.map_err(|_| "BLOCK, whose compressed data is damaged")?
@@ -141,7 +194,7 @@ fn replay_within(
     keyspace: &mut Keyspace,
     now: Now,
     requests: &Requests<'_>,
-    selects: &mut impl FnMut(Args<'_>) -> bool,
+    selects: &mut impl FnMut(&mut Keyspace, Args<'_>) -> Result<bool, String>,
     is_block: bool,
 ) -> Result<(), String> {
     let mut effects = Effects::off();
@@ -156,24 +209,15 @@ fn replay_within(
                 .or(replay_block(keyspace, now, &block, selects).err());
             return;
         }
-        if is_label(args) || !selects(args) {
+        if is_label(args) {
             return;
         }
-        let (database, request) = split_effect(args);
-        keyspace.select(database);
-        // Snapshots also hold LRU/LFU data and the times of stream consumers, which are not commands.
-        if let Some((key, access)) = Access::parse(request) {
-            return keyspace.restore_access(key, access, now.unix);
-        } else if keyspace.restore_consumer(request, now) {
-            return;
-        }
-        let apply = |effect| replayer.apply_effect(keyspace, &mut effects, effect, now);
-        match Effect::parse(args).and_then(apply) {
-            Ok(()) => {}
-            // A snapshot may also hold the HNSW graph of a search index. That is rare, so it is checked only once the request has failed
-            // as a command.
-            Err(_) if request.at(0) == GRAPH => keyspace.restore_graphs(request),
-            Err(_) => _ = failed.get_or_insert_with(|| describe(request)),
+        let applied = match selects(keyspace, args) {
+            Ok(true) => replayer.apply_record(keyspace, &mut effects, split_effect(args), now),
+            other => other.map(drop),
+        };
+        if let Err(what) = applied {
+            failed.get_or_insert(what);
         }
     });
     keyspace.select(selected);

@@ -25,6 +25,9 @@ pub trait Host {
     /// the script's running time. Returns whether to kill the script.
     fn attend(&mut self, elapsed: Duration) -> bool;
 
+    /// Called before [`Host::attend`], with the memory that the Lua state uses.
+    fn note_memory(&mut self, _bytes: usize) {}
+
     /// Whether the run must have no side effects. If so, `redis.log` writes nothing.
     fn is_dry_run(&self) -> bool {
         false
@@ -74,8 +77,12 @@ impl Context<'_> {
             return 0;
         }
         pace_collector(stack);
-        run.limit
-            .look(|elapsed| host.as_mut().is_some_and(|host| host.attend(elapsed)));
+        run.limit.look(|elapsed| {
+            host.as_mut().is_some_and(|host| {
+                host.note_memory(stack.used_bytes());
+                host.attend(elapsed)
+            })
+        });
         if run.limit.ended().is_some() {
             run.place = place(stack, 0);
             return 0;

@@ -197,7 +197,7 @@ impl Vm {
     /// Runs a full collection. Lua 5.1 does not collect when an allocation fails, so one script's garbage
     /// could otherwise make the next run out of memory.
     #[cold]
-    fn collect_garbage(&mut self) {
+    pub fn collect_garbage(&mut self) {
         let stack = &mut self.state.stack();
         self.lasting.anchors.release_dropped(stack);
         self.state.collect_garbage();

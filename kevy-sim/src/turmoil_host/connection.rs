@@ -127,6 +127,7 @@ struct State {
     /// Nothing can be sent any more.
     broken: bool,
     closing: bool,
+    is_output_ended: bool,
     is_detached: bool,
     /// Nothing gets through any more, either way.
     severed: bool,
@@ -247,6 +248,12 @@ impl Connection {
         self.work.ring();
     }
 
+    /// The shard sends nothing more, and goes on reading.
+    pub(crate) fn end_output(&self) {
+        self.state.borrow_mut().is_output_ended = true;
+        self.work.ring();
+    }
+
     /// The shard has left it to another task.
     pub(crate) fn detach(&self) {
         self.state.borrow_mut().is_detached = true;
@@ -344,7 +351,7 @@ impl Connection {
                     self.take_output(&mut state, piece, rng);
                     return true;
                 }
-                if state.closing || state.severed {
+                if state.closing || state.is_output_ended || state.severed {
                     return false;
                 }
             }

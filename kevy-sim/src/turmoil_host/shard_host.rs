@@ -343,6 +343,12 @@ impl Transport for ShardHost {
         moved.outcome
     }
 
+    fn end_output(&mut self, slot: Slot) {
+        if let Some((connection, _)) = self.connection(slot) {
+            connection.end_output();
+        }
+    }
+
     fn close(&mut self, slot: Slot) {
         let Some(Entry {
             connection, door, ..

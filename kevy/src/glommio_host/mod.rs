@@ -264,6 +264,13 @@ impl Transport for GlommioHost {
         self.network.close(slot);
     }
 
+    fn end_output(&mut self, slot: Slot) {
+        if let Some(socket) = self.network.socket(slot) {
+            // An error means that the peer is gone, which the next read shows.
+            let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Write);
+        }
+    }
+
     fn keep_alive(&mut self, slot: Slot, link: kevy_node::host::KeepAlive) {
         if let Some((socket, unread)) = self.network.detach(slot) {
             keep_alive::spawn(socket, link, unread);

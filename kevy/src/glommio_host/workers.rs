@@ -12,10 +12,18 @@ use std::time::Duration;
 /// How long a thread waits for another task. It frees its Lua interpreter when it ends.
 const LONGEST_IDLE: Duration = Duration::from_secs(30);
 
-/// The process's pool of worker threads.
+/// The process's worker threads.
 #[derive(Debug)]
 pub(crate) struct Workers {
+    for_clients: Arc<Pool>,
+    /// A replica's stream has a thread of its own, with the priority of a shard, so that clients cannot make it fall behind.
+    for_replay: Arc<Pool>,
+}
+
+#[derive(Debug)]
+struct Pool {
     most_threads: usize,
+    gives_way: bool,
     state: Mutex<State>,
     has_task: Condvar,
 }
@@ -37,7 +45,26 @@ impl std::fmt::Debug for State {
 impl Workers {
     pub(crate) fn new(most_threads: usize) -> Arc<Self> {
         Arc::new(Self {
+            for_clients: Pool::new(most_threads, true),
+            for_replay: Pool::new(1, false),
+        })
+    }
+
+    /// Runs `task` on another thread, and then rings `bell`.
+    pub(super) fn start(&self, task: Task, bell: Bell) {
+        if task.is_replay() {
+            self.for_replay.start(task, bell);
+        } else {
+            self.for_clients.start(task, bell);
+        }
+    }
+}
+
+impl Pool {
+    fn new(most_threads: usize, gives_way: bool) -> Arc<Self> {
+        Arc::new(Self {
             most_threads,
+            gives_way,
             state: Mutex::default(),
             has_task: Condvar::new(),
         })
@@ -48,8 +75,7 @@ impl Workers {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `task` on a thread of the pool, and then rings `bell`.
-    pub(super) fn start(self: &Arc<Self>, task: Task, bell: Bell) {
+    fn start(self: &Arc<Self>, task: Task, bell: Bell) {
         let mut state = self.lock();
         state.tasks.push_back((task, bell));
         if state.tasks.len() <= state.idle_threads || state.threads == self.most_threads {
@@ -72,7 +98,9 @@ impl Workers {
 
     fn work(&self) {
         leave_core_of_shard();
-        give_way_to_shards();
+        if self.gives_way {
+            give_way_to_shards();
+        }
         let mut worker = Worker::with_threads(run_in_parallel);
         while let Some((task, bell)) = self.next_task() {
             task.run(&mut worker);

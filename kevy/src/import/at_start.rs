@@ -1,8 +1,7 @@
 //! A server that starts in a directory without kevy data loads the files of Redis that are there. They are only read.
 
 use super::Import;
-use super::loader::Loaded;
-use super::placing::drain;
+use super::preload::{Preload, limit_for_loading};
 use super::source::Source;
 use super::target::{self, Contents};
 use crate::glommio_host::entropy::HostEntropy;
@@ -11,52 +10,17 @@ use crate::startup::data_directory::file_names;
 use crate::transfer::TransferError;
 use kevy_config::Settings;
 use kevy_elect::Memory;
-use kevy_engine::Keyspace;
 use kevy_log::LAYOUT_FILE;
 use kevy_log::at_once;
 use kevy_log::fs::FileDisk;
-use kevy_node::Shard;
 use kevy_node::election::read_ballot;
 use kevy_node::host::Entropy;
 use kevy_proto::election::BALLOT_FILE;
 use kevy_proto::group::GROUP_FILE;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
-use kevy_proto::resp::RequestBuffer;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-
-/// The initial keys and function libraries of a server that runs without a log.
-pub(crate) struct Preload {
-    keyspace: Keyspace,
-    libraries: Vec<RequestBuffer>,
-}
-
-impl Preload {
-    pub(super) fn new(keyspace: Keyspace, libraries: Vec<RequestBuffer>) -> Self {
-        Self {
-            keyspace,
-            libraries,
-        }
-    }
-
-    /// Passes the keys and libraries to shard 0, before its event loop starts.
-    pub(crate) fn put_into(mut self, shard: &mut Shard) -> io::Result<()> {
-        for request in &self.libraries {
-            let loaded = shard.preload_library(request.args());
-            loaded.map_err(|error| io::Error::other(error.to_string()))?;
-        }
-        for request in self.keyspace.index_definitions() {
-            let defined = shard.preload_index(request.args());
-            defined.map_err(|error| io::Error::other(error.to_string()))?;
-        }
-        drain(&mut self.keyspace, |entry| {
-            shard.preload_key(entry);
-            Ok(())
-        })
-    }
-}
 
 /// Loads the first existing Redis file in `names`, unless the directory already has kevy data. With the log on, the keys are written to
 /// the directory, which must be locked. With the log off, they are returned.
@@ -184,6 +148,7 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
     tracing::info!("Loading {}", source.display());
     let import = Import {
         bloom: settings.bloom,
+        limit_bytes: limit_for_loading(settings),
         refuses_truncated: !settings.persistence.aof_load_truncated,
         source,
         dir: PathBuf::from(&settings.server.dir),
@@ -196,18 +161,12 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
         let position = is_copied.then(|| first_position(&source)).transpose()?;
         (import.write(&source, position.as_ref())?, None)
     } else {
-        let Loaded {
-            keyspace,
-            libraries,
-            report,
-            ..
-        } = import.read(&source, &Import::opener(), None)?;
+        let opener = Import::opener();
+        let loaded = import.read(&source, &opener, None)?;
+        let preload = Preload::new(loaded.keyspace, loaded.libraries);
         (
-            report,
-            Some(Preload {
-                keyspace,
-                libraries,
-            }),
+            loaded.report,
+            Some(preload.with_spill(loaded.spill, opener.now)),
         )
     };
     for line in report.to_string().lines() {

@@ -1,6 +1,7 @@
 //! Chooses the data to load at startup, if the directory has several of: kevy's log, an RDB file saved by kevy, and Redis's files.
 
-use super::at_start::{Preload, last_change, load, load_redis_files};
+use super::at_start::{last_change, load, load_redis_files};
+use super::preload::{Preload, limit_for_loading, spill_above};
 use super::source::Source;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
@@ -12,7 +13,7 @@ use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::file::{FileReader, Item, Step};
 use kevy_engine::value::EncodingLimits;
 use kevy_log::fs::FileDisk;
-use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Opener, is_shard_file, load_with_libraries};
+use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Opener, is_shard_file, load_with_scopes};
 use kevy_node::durability::SWITCHED_FILE;
 use kevy_node::host::{Clock, Entropy};
 use std::fs::File;
@@ -59,9 +60,13 @@ pub(crate) fn load_at_start(
         seed: HostEntropy.next_u64(),
         now: HostClock::start().now(),
     };
-    let (keyspaces, mut libraries) =
-        block_on(load_with_libraries(&mut FileDisk::new(path), &opener))
-            .map_err(|fault| refusal(fault.to_string()))?;
+    let mut spill = limit_for_loading(settings).map(|bytes| spill_above(bytes, path));
+    let (keyspaces, mut libraries, _) = block_on(load_with_scopes(
+        &mut FileDisk::new(path),
+        &opener,
+        spill.as_mut(),
+    ))
+    .map_err(|fault| refusal(fault.to_string()))?;
     // The log's keys are now in memory, so allow the next RDB save to delete the log. The exception is a log that the
     // `kevy.checkpoint` of an interrupted resync refers to: the save then moves both to a subdirectory.
     if !path
@@ -71,7 +76,9 @@ pub(crate) fn load_at_start(
     {
         directory.note_log_loaded();
     }
-    let preload = |keyspace| Preload::new(keyspace, std::mem::take(&mut libraries));
+    let preload = |keyspace| {
+        Preload::new(keyspace, std::mem::take(&mut libraries)).with_spill(spill.take(), opener.now)
+    };
     Ok(keyspaces.into_iter().map(preload).collect())
 }
 

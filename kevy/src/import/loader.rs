@@ -5,6 +5,7 @@
 
 mod indexes;
 mod refusal;
+mod spilling;
 
 use super::newer::{self, Skipped};
 use super::placing::Placing;
@@ -17,7 +18,7 @@ use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::rdb::is_newer;
 use kevy_engine::redis_aof::{AofReader, AofStep};
 use kevy_engine::{Effects, Keyspace};
-use kevy_log::{Effect, Replayer};
+use kevy_log::{Effect, Replayer, Spill};
 use kevy_node::scripting::LibrarySet;
 use kevy_node::{CommandTable, Handler};
 use kevy_proto::log::MAX_DATABASES;
@@ -59,6 +60,7 @@ pub(super) struct Loader {
     placing: Option<Placing>,
     /// The memory usage at which loaded keys are flushed to disk.
     pub(super) memory_bytes: usize,
+    spill: Option<Spill>,
 }
 
 impl Loader {
@@ -82,6 +84,7 @@ impl Loader {
             skipped: None,
             placing: None,
             memory_bytes: MEMORY_BYTES,
+            spill: None,
         }
     }
 
@@ -283,6 +286,7 @@ impl Loader {
         let access = Access::of(item.idle_seconds, item.frequency);
         self.keyspace
             .restore_access(&item.key, access, self.now.unix);
+        self.set_aside_if_exceeded(&item.key);
     }
 
     /// Replays the commands of an AOF. `first` holds the bytes that were already read.
@@ -367,6 +371,7 @@ impl Loader {
             }
             return Ok(());
         }
+        self.fetch_if_inspected(args)?;
         if is(b"XNACK") {
             self.report.requests += 1;
             return newer::xnack(&mut self.keyspace, self.now, args, &mut self.effects)
@@ -397,6 +402,9 @@ impl Loader {
             return Ok(());
         }
         self.report.requests += 1;
+        if self.defer(args)? {
+            return Ok(());
+        }
         let effect = Effect {
             database: self.keyspace.database(),
             command,
@@ -452,6 +460,7 @@ impl Loader {
         Loaded {
             libraries,
             keyspace: self.keyspace,
+            spill: self.spill,
             placing: self.placing,
             report: self.report,
         }
@@ -462,6 +471,8 @@ impl Loader {
 pub(super) struct Loaded {
     /// Keys that were not written yet.
     pub(super) keyspace: Keyspace,
+    /// Further such keys.
+    pub(super) spill: Option<Spill>,
     /// The requests that load the libraries of functions.
     pub(super) libraries: Vec<RequestBuffer>,
     /// The destination of the keys and the libraries.

@@ -1,15 +1,15 @@
 //! `kevy import`: keys of a Redis RDB file, append-only file or append-only directory become a data directory.
 //!
 //! One thread reads the files sequentially with blocking I/O. Any error aborts the import, and removes its output. Keys of an RDB file are
-//! written as they are read, so the file may be larger than memory. Keys of an AOF stay in memory until the end, because a later command
-//! may use any of them.
+//! written as they are read, so the file may be larger than memory. Keys of an AOF are kept until the end, because a later command may use
+//! any of them. At the start of a server, those that exceed `maxmemory` wait in a temporary file.
 //!
 //! * [`source`]: which files are to be read;
 //! * [`loader`]: loads them into a keyspace;
 //! * [`newer`]: requests of Redis 8 that kevy has no command for;
 //! * [`target`]: prepares the data directory, and cleans up after an interrupted import;
 //! * [`at_start`]: imports Redis's files when a server starts; [`choosing`]: decides which data it loads;
-//! * [`placing`]: writes keys to the data directory;
+//! * [`placing`]: writes keys to the data directory; [`preload`]: passes them to a server without a log;
 //! * [`report`]: summarizes the imported and the skipped data.
 
 mod at_start;
@@ -17,14 +17,15 @@ mod choosing;
 mod loader;
 mod newer;
 mod placing;
+mod preload;
 mod report;
 mod source;
 mod target;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use at_start::Preload;
 pub(crate) use choosing::load_at_start;
+pub(crate) use preload::Preload;
 pub(crate) use target::refuse_used;
 
 use crate::glommio_host::clock::HostClock;
@@ -63,6 +64,9 @@ pub(crate) struct Import {
     /// Whether that server has `aof-load-truncated no`.
     #[arg(skip)]
     refuses_truncated: bool,
+    /// The memory that the keys may take in that server.
+    #[arg(skip)]
+    limit_bytes: Option<usize>,
 }
 
 impl Import {
@@ -93,7 +97,15 @@ impl Import {
             let placing = Placing::new(&self.dir, &opener, position);
             let mut loaded = self.read(source, &opener, Some(placing))?;
             if let Some(mut placing) = loaded.placing {
-                placing.place(&mut loaded.keyspace)?;
+                match loaded.spill {
+                    Some(spill) => spill.drain(
+                        (&mut loaded.keyspace, opener.now),
+                        |keyspace| placing.place(keyspace),
+                        TransferError::Spilled,
+                    )?,
+                    None => placing.place(&mut loaded.keyspace)?,
+                }
+                loaded.report.keys = placing.keys() as u64;
                 placing.finish(&loaded.libraries)?;
             }
             Ok(loaded.report)
@@ -110,6 +122,9 @@ impl Import {
         let mut loader = Loader::new(opener.seed, opener.now, self.database)
             .skip_unsupported(self.skip_unsupported)
             .with_bloom_defaults(self.bloom);
+        if let Some(bytes) = self.limit_bytes {
+            loader = loader.within(bytes, &self.dir);
+        }
         if let Some(placing) = placing {
             loader = loader.place_in(placing);
         }

@@ -16,6 +16,7 @@ use crate::glommio_host::{GlommioHost, HostParts};
 use crate::import::Preload;
 use crate::memory::{BackgroundReclaimer, is_short};
 use crate::metrics::Board;
+use crate::spill_file::spill_file_in;
 use crate::startup::cores::Plan;
 use crate::startup::ports::ListenersByShard;
 use crate::startup::server_directory::ServerDirectory;
@@ -155,10 +156,12 @@ impl ShardLaunch {
         let limit_bytes = memory_limit(&self.config.settings, self.container_bytes);
         self.reclaimer.note_limit(limit_bytes.unwrap_or(0));
         self.reclaimer.collect();
+        let settings = Arc::clone(&self.config.settings);
         let mut shard = Shard::create(self.config, &self.group);
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_container_bytes(self.container_bytes);
+        shard.set_spill_files(|| spill_file_in(&settings.server.dir));
         shard.set_data_directory(self.directory);
         if let Some(archive) = self.archive {
             shard.set_archive(archive);

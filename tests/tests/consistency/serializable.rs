@@ -81,6 +81,9 @@ fn round(server: &Server, seed: u64) -> Vec<Operation> {
         0 if seed.is_multiple_of(7) && !kevy_tests::server::redis_stands_in() => {
             Generator::for_module_types(seed, rng.u32(2..=4))
         }
+        0 if seed.is_multiple_of(3) && !kevy_tests::server::redis_stands_in() => {
+            Generator::for_clocks(seed, false)
+        }
         0 => Generator::new(seed, rng.u32(2..=4)),
         _ => Generator::for_pipelines(seed, rng.u32(2..=4)),
     };

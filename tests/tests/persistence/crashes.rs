@@ -274,7 +274,7 @@ long syscall(long number, long a, long b, long c, long d, long e, long f) {
 #[test]
 fn shards_whose_rings_are_refused_run_on_plain_threads_beside_the_others() {
     let folder = TempDir::new().unwrap();
-    let library = super::slow_disk::compile(FEW_RINGS, folder.path());
+    let library = kevy_tests::process::compile_library(FEW_RINGS, folder.path());
     let spec = || Spec::spread(4).durable().preload(library.clone());
     let mut server = spec().start();
     assert_eq!(

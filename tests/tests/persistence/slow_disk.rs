@@ -1,12 +1,12 @@
 //! A disk whose syncs of the log hang until the test lets them go.
 
 use kevy_tests::connection::{Connection, request};
-use kevy_tests::process::{Signal, poll};
+use kevy_tests::process::{Signal, compile_library, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec, run_kevy};
 use kevy_tests::slots::key_on_each_shard;
 use std::fs;
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -27,24 +27,7 @@ int fdatasync(int fd) {
 }
 "#;
 
-const COMPILED: &str = "preloaded.so";
-
-/// Compiles a library to preload into `folder`, and returns its path.
-pub(super) fn compile(source: &str, folder: &std::path::Path) -> std::path::PathBuf {
-    fs::write(folder.join("source.c"), source).expect("a file");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o", COMPILED, "source.c"]);
-    assert!(
-        compiler
-            .current_dir(folder)
-            .status()
-            .expect("a C compiler")
-            .success()
-    );
-    folder.join(COMPILED)
-}
-
-struct Disk(TempDir);
+struct Disk(TempDir, PathBuf);
 
 impl Disk {
     fn new() -> Self {
@@ -53,13 +36,13 @@ impl Disk {
             "#define FLAG \"{}/hangs\"{LIBRARY}",
             folder.path().display()
         );
-        compile(&source, folder.path());
-        Self(folder)
+        let library = compile_library(&source, folder.path());
+        Self(folder, library)
     }
 
     fn start(&self, threads: u16, policy: &str) -> Server {
         let spec = Spec::spread(threads).durable();
-        let spec = spec.preload(self.0.path().join(COMPILED));
+        let spec = spec.preload(self.1.clone());
         spec.arg("--appendfsync").arg(policy).start()
     }
 

@@ -89,12 +89,16 @@ fn the_roles_after_each_failover_survive_a_restart_of_both_servers() {
         if round == 2 {
             run(&mut old.connect(), "SAVE");
         }
-        for _ in 0..2 {
+        for restarts_both in [false, true] {
+            if restarts_both {
+                // A server of these tests has another port at each start.
+                new.stop();
+                new.start_again();
+                follow(&old, &new);
+            }
             old.stop();
-            new.stop();
             old.start_again();
             assert_eq!(old.info("role"), "slave");
-            new.start_again();
             run(&mut new.connect(), "INCR writes");
             await_same(&new, &old);
         }

@@ -5,6 +5,7 @@ mod basics;
 mod commands;
 mod copies;
 mod derived_effects;
+mod disk_room;
 mod edge_cases;
 mod events;
 mod failures;

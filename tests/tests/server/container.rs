@@ -1,11 +1,10 @@
 //! A server under the memory limit of a cgroup, which a preloaded library shows to it without enforcing it.
 
 use kevy_tests::connection::Connection;
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Signal, compile_library};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 use std::fs;
-use std::process::Command;
 use tempfile::TempDir;
 
 const LIBRARY: &str = r#"
@@ -26,21 +25,12 @@ const VALUE_BYTES: usize = 100_000;
 fn contained() -> (Spec, TempDir) {
     let folder = TempDir::new().expect("a directory");
     let limit = format!("{}\n", 48 << 20);
-    for (name, text) in [
-        ("cgroup", "0::/\n"),
-        ("memory.max", &limit),
-        ("limit.c", LIBRARY),
-    ] {
+    for (name, text) in [("cgroup", "0::/\n"), ("memory.max", &limit)] {
         fs::write(folder.path().join(name), text).expect("there is room");
     }
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o", "limit.so", "limit.c", "-ldl"])
-        .arg(format!("-DFOLDER=\"{}\"", folder.path().display()))
-        .current_dir(&folder)
-        .status();
-    assert!(compiled.expect("cc is installed").success());
-    let spec = Spec::threads(2).durable();
-    (spec.preload(folder.path().join("limit.so")), folder)
+    let source = format!("#define FOLDER \"{}\"{LIBRARY}", folder.path().display());
+    let library = compile_library(&source, folder.path());
+    (Spec::threads(2).durable().preload(library), folder)
 }
 
 /// Tries to write twice as much as fits. Returns how many writes succeeded.

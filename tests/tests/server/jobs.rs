@@ -5,6 +5,7 @@ use kevy_tests::contents::run;
 use kevy_tests::members::Members;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
+use std::time::Duration;
 
 const ENDLESS: &str = "redis.call('set', KEYS[1], 'half') while true do end";
 /// A server of up to four shards runs so many jobs at once.
@@ -71,40 +72,139 @@ fn by_default_only_requests_that_go_through_large_values_are_jobs() {
 }
 
 #[test]
-fn an_endless_script_delays_nobody_and_ends_with_its_client() {
+fn an_endless_script_delays_nobody_and_ends_when_its_client_is_killed() {
     let (node, mut client) = eager();
-    let endless = send(&node, &["EVAL", ENDLESS, "1", "key"]);
+    let _endless = send(&node, &["EVAL", ENDLESS, "1", "key"]);
     node.await_info("jobs_running", "1");
     assert!(client.run("CLIENT LIST").text().contains("cmd=eval"));
     assert_eq!(client.run("GET key"), Reply::Null);
     run(&mut client, "SET key other");
-    give_up(&node, endless);
+    run(&mut client, "CLIENT KILL TYPE normal");
     node.await_info("jobs_running", "0");
     assert_eq!(client.run("GET key").text(), "other");
 }
 
-/// Disconnects after a wait. A client that closes its side at once may still want the reply.
-fn give_up<C>(node: &Node, clients: C) {
-    let began = node.count("uptime_in_seconds");
-    let has_waited = || (node.count("uptime_in_seconds") >= began + 2).then_some(());
-    assert!(kevy_tests::process::poll(has_waited).is_some());
-    drop(clients);
+/// Starts endless scripts on all workers. Returns the ids of their clients, and the connections.
+fn occupy_workers(node: &Node, name: &str, script: &str) -> Vec<(i64, Connection)> {
+    let start = |number: usize| {
+        let mut client = node.connect();
+        let id = client.run("CLIENT ID").integer();
+        let words = [name, script, "1", &format!("key:{number}")];
+        client.send(&request(&words)).expect("it is open");
+        (id, client)
+    };
+    let clients = (0..WORKERS).map(start).collect();
+    node.await_info("jobs_running", &WORKERS.to_string());
+    clients
+}
+
+fn kill(client: &mut Connection, victims: &[(i64, Connection)]) {
+    for (id, _) in victims {
+        assert_eq!(client.run(&format!("CLIENT KILL ID {id}")).integer(), 1);
+    }
+}
+
+/// Closes the sending side after a wait, as a client does that gives up.
+fn stop_sending_late(client: &mut Connection) {
+    std::thread::sleep(Duration::from_millis(600));
+    client.finish_sending().expect("it is open");
+    std::thread::sleep(Duration::from_millis(300));
+}
+
+const INCREMENT: [&str; 4] = ["EVAL", "return redis.call('incr', KEYS[1])", "1", "bill:n"];
+
+fn assert_carried_out(mut client: Connection) {
+    for count in [1, 2] {
+        assert_eq!(client.read().expect("a reply"), Reply::Integer(count));
+    }
 }
 
 #[test]
-fn large_requests_end_with_their_clients_whether_they_run_or_wait() {
-    let ((node, _), argument) = (eager(), "x".repeat(500_000));
-    let start = |number| {
-        send(
-            &node,
-            &["EVAL", ENDLESS, "1", &format!("key:{number}"), &argument],
-        )
+fn a_client_that_stops_sending_behind_a_job_gets_all_its_replies() {
+    let (node, mut admin) = eager();
+    let flood = occupy_workers(&node, "EVAL", ENDLESS);
+    let mut client = send(&node, &INCREMENT);
+    client.send(&request(&["INCR", "bill:n"])).unwrap();
+    stop_sending_late(&mut client);
+    kill(&mut admin, &flood);
+    assert_carried_out(client);
+}
+
+#[test]
+fn a_client_that_stops_sending_behind_a_forwarded_job_gets_all_its_replies() {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a|b", "forward = true"), "");
+    members.write(0, "SET bill:first 1");
+    let mut admin = members.connect(0);
+    run(&mut admin, "CONFIG SET job-slower-than 0");
+    let mut blocker = members.connect(0);
+    let id = blocker.run("CLIENT ID").integer();
+    (blocker.send(&request(&["EVAL", ENDLESS, "1", "bill:n"]))).unwrap();
+    members.await_reply(0, "INFO stats", |it| it.text().contains("jobs_running:1"));
+    let mut client = members.connect(2);
+    (client.send(&[request(&INCREMENT), request(&["INCR", "bill:n"])].concat())).unwrap();
+    members.await_reply(0, "INFO stats", |it| it.text().contains("jobs_waiting:1"));
+    stop_sending_late(&mut client);
+    kill(&mut admin, &[(id, blocker)]);
+    assert_carried_out(client);
+}
+
+#[test]
+fn a_replica_replays_stored_results_while_clients_occupy_all_workers() {
+    let primary = Node::primary(2, "");
+    let replica = Node::replica_of(&primary, "[server]\njob_slower_than = 0");
+    fill(&mut primary.connect());
+    await_same(&primary, &replica);
+    let endless = "redis.call('get', KEYS[1]) while true do end";
+    let _flood = occupy_workers(&replica, "EVAL_RO", endless);
+    let jobs = replica.count("total_jobs");
+    run(&mut primary.connect(), "ZUNIONSTORE union 2 set set");
+    let has_arrived = || (replica.connect().run("EXISTS union").integer() == 1).then_some(());
+    assert!(kevy_tests::process::poll(has_arrived).is_some());
+    assert_eq!(replica.count("total_jobs"), jobs + 1);
+}
+
+#[test]
+fn a_reader_that_takes_a_stream_in_windows_of_time_misses_no_entry_of_a_job() {
+    const ADD: &str = "for i = 1, 300000 do end return redis.call('xadd', KEYS[1], '*', 'f', 1)";
+    // The key's deadline gives the time that commands see.
+    const WINDOW: &str = "local last = 4102444800000 - redis.call('pttl', KEYS[2]) - 1
+        return {last, #redis.call('xrange', KEYS[1], ARGV[1], string.format('%d', last))}";
+    let (node, mut reader) = eager();
+    run(&mut reader, "SET clock 1 PXAT 4102444800000");
+    let (mut first, mut seen, mut writer) = (0, 0, node.connect());
+    let mut read = || {
+        let window = reader.ask(&["EVAL", WINDOW, "2", "events", "clock", &first.to_string()]);
+        first = window.items()[0].integer() + 1;
+        seen += window.items()[1].integer();
+        (first, seen)
     };
-    let clients: Vec<_> = (0..WORKERS + 2).map(start).collect();
-    node.await_info("jobs_waiting", "2");
-    give_up(&node, clients);
-    node.await_info("jobs_waiting", "0");
-    node.await_info("jobs_running", "0");
+    let last_id = std::thread::scope(|scope| {
+        let add = move |_| writer.ask(&["EVAL", ADD, "1", "events"]).text();
+        let adding = scope.spawn(|| (0..40).map(add).collect::<Vec<_>>().pop().unwrap());
+        while !adding.is_finished() {
+            read();
+        }
+        adding.join().unwrap()
+    });
+    let last_millis: i64 = last_id.split('-').next().unwrap().parse().unwrap();
+    let at_end = kevy_tests::process::poll(|| Some(read()).filter(|it| it.0 > last_millis));
+    assert_eq!(at_end.unwrap().1, 40);
+}
+
+#[test]
+fn scripts_that_need_much_memory_run_one_after_the_other() {
+    const HOARD: &str = "local all = {} for i = 1, 6000 do all[i] = string.rep('x', 1000) .. i end
+        redis.call('get', KEYS[1]) while true do end";
+    let (node, mut admin) = eager();
+    run(&mut admin, "CONFIG SET maxmemory 64mb");
+    let start = |number| send(&node, &["EVAL_RO", HOARD, "1", &format!("key:{number}")]);
+    let _clients: Vec<_> = (0..WORKERS).map(start).collect();
+    node.await_info("jobs_waiting", &(WORKERS - 1).to_string());
+    let has_grown = || (node.count("jobs_script_bytes") > 6_000_000).then_some(());
+    assert!(kevy_tests::process::poll(has_grown).is_some());
+    assert_eq!(node.count("jobs_running"), 1);
+    run(&mut admin, "CLIENT KILL TYPE normal");
+    node.await_info("jobs_script_bytes", "0");
 }
 
 #[test]
@@ -121,21 +221,11 @@ fn script_kill_ends_a_job_that_has_written_and_drops_its_writes() {
 #[test]
 fn a_flood_of_jobs_makes_only_further_jobs_wait() {
     let (node, mut client) = eager();
-    let start = |number: usize| {
-        let mut client = node.connect();
-        let id = client.run("CLIENT ID").integer();
-        let words = ["EVAL", ENDLESS, "1", &format!("key:{number}")];
-        client.send(&request(&words)).unwrap();
-        (id, client)
-    };
-    let flood: Vec<_> = (0..WORKERS).map(start).collect();
-    node.await_info("jobs_running", &WORKERS.to_string());
+    let flood = occupy_workers(&node, "EVAL", ENDLESS);
     let mut reader = send(&node, &["HGETALL", "hash"]);
     node.await_info("jobs_waiting", "1");
     assert_eq!(client.run("HSET hash field value").integer(), 1);
-    for (id, _) in &flood {
-        assert_eq!(client.run(&format!("CLIENT KILL ID {id}")).integer(), 1);
-    }
+    kill(&mut client, &flood);
     assert_eq!(reader.read().unwrap().items().len(), 2);
     node.await_info("jobs_running", "0");
 }

@@ -13,6 +13,7 @@ mod dump;
 mod eviction;
 mod hot_keys;
 mod jobs;
+mod loading;
 mod module_types;
 mod monitor;
 mod notifications;

@@ -7,6 +7,7 @@
 
 mod bitfield;
 mod bitmap;
+mod clock;
 pub(crate) mod columns;
 pub mod cost;
 mod dump;
@@ -29,6 +30,7 @@ mod sorted_set;
 mod stream;
 mod string;
 
+pub use clock::reads_clock;
 pub use generic::copy_database;
 pub(crate) use hash::field_expiry::DeadlineChange;
 pub use index::CommandIndex;

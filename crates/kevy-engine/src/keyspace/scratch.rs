@@ -8,7 +8,7 @@ use crate::{Effects, EventClasses};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
-use kevy_proto::time::Now;
+use kevy_proto::time::{Now, UnixMillis};
 
 /// A private keyspace with the keys of one request.
 #[derive(Debug)]
@@ -19,6 +19,7 @@ pub struct Scratch {
     database: u32,
     terms: Terms,
     shared_bytes: usize,
+    shared_at: UnixMillis,
 }
 
 /// The settings that decide what a write logs and announces.
@@ -66,6 +67,7 @@ impl Scratch {
             keyspace,
             inputs: BTreeMap::new(),
             shared_bytes: 0,
+            shared_at: UnixMillis(0),
         }
     }
 
@@ -93,6 +95,7 @@ impl Scratch {
             input = Some(entry.share());
         }
         self.inputs.insert(name, input);
+        self.shared_at = now.unix;
         true
     }
 
@@ -126,8 +129,13 @@ impl Scratch {
             (Some(input), Some(held)) => held.is_share_of(input),
             (input, held) => input.is_none() && held.is_none(),
         };
+        // A field may have expired since, although the value is unchanged.
+        let has_same_fields = now.unix == self.shared_at
+            || self.terms.expiry_mode == ExpiryMode::Ignore
+            || (input.and_then(Entry::part_deadline_ms)).is_none_or(|first| first > now.unix.0);
         // A transfer follows the changes of its value, and would lose track if the value were exchanged for a changed copy.
         is_same
+            && has_same_fields
             && owner.terms() == self.terms
             && !owner.held_mut(key).is_some_and(Entry::is_captured)
     }

@@ -187,7 +187,7 @@ impl State {
 
     fn apply(&mut self, requests: &Requests<'_>) {
         if let Some(keyspace) = self.keyspace.as_mut().filter(|_| self.failed.is_none()) {
-            let applied = replay_selected(keyspace, self.now, requests, |effect| {
+            let applied = replay_selected(keyspace, self.now, requests, None, |effect| {
                 self.libraries
                     .extend(changes_libraries(effect).then(|| RequestBuffer::from_args(effect)));
                 !changes_libraries(effect)

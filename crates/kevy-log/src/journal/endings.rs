@@ -8,6 +8,25 @@ use crate::operation::{DiskFault, DiskResult, DiskTask};
 use crate::writer::RETRY_AFTER;
 use kevy_proto::time::Instant;
 
+/// Whether some file can give way to the log on a full disk, so that a failed write is retried before writes are refused.
+#[derive(Debug, Default)]
+pub(super) struct Expendable {
+    until: Option<Instant>,
+    is_wanted: bool,
+}
+
+impl Expendable {
+    fn note(&mut self, now: Instant) {
+        self.is_wanted &= self.until.is_some_and(|until| now < until);
+        self.until = Some(now + RETRY_AFTER * 3 / 2);
+    }
+
+    fn ask_for_room(&mut self, fault: &DiskFault, now: Instant) -> bool {
+        self.is_wanted = fault.is_full() && self.until.is_some_and(|until| now < until);
+        self.is_wanted
+    }
+}
+
 impl Journal {
     /// Handles a completed disk operation.
     pub fn handle_done(
@@ -16,7 +35,8 @@ impl Journal {
         result: DiskResult,
         now: Instant,
     ) -> JournalEvent {
-        let has_made_room = result.as_ref().is_err_and(|fault| self.make_room(fault));
+        let has_made_room = (result.as_ref())
+            .is_err_and(|fault| self.make_room(fault) | self.expendable.ask_for_room(fault, now));
         if task == DiskTask::LogWrite
             && result.as_ref().is_err_and(DiskFault::is_lack_of_room)
             && self.writer.retry_without_zeros()
@@ -35,6 +55,8 @@ impl Journal {
             return JournalEvent::Nothing;
         }
         if task == DiskTask::Snapshot {
+            // On a full disk the snapshot soon fails, and its file is removed.
+            self.expendable.note(now);
             return self.handle_snapshot_done(result, now);
         }
         let succeeded = result.is_ok();
@@ -71,6 +93,13 @@ impl Journal {
             Err(fault) => self.note_fault(fault),
         }
         news
+    }
+
+    /// Notes that the caller has a file which only saves memory or time. Returns whether it must remove that file, because the disk is
+    /// full. Call it at least once a second while the file exists.
+    pub fn note_expendable_file(&mut self, now: Instant) -> bool {
+        self.expendable.note(now);
+        std::mem::take(&mut self.expendable.is_wanted)
     }
 
     /// Handles the end of a step that prepares the spare segment. Returns false if the file job is another.

@@ -7,7 +7,6 @@ use crate::manifest::{Manifest, SnapshotFile};
 use kevy_proto::log::push_position;
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
-use std::io::ErrorKind;
 
 #[derive(Debug, Default)]
 pub(super) struct Retention {
@@ -98,10 +97,7 @@ impl Journal {
 
     /// If `fault` means a full disk, schedules the deletion of history files and superseded segments. Returns whether there were any.
     pub fn make_room(&mut self, fault: &DiskFault) -> bool {
-        let is_full = matches!(
-            fault.kind,
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-        );
+        let is_full = fault.is_full();
         let had_history = is_full
             && self
                 .archive

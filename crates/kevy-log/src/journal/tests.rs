@@ -166,3 +166,23 @@ fn the_delay_after_failed_snapshots_doubles_until_one_succeeds() {
     run(&mut journal, BEGIN, |_| false);
     assert!(journal.allows_automatic_snapshot(BEGIN));
 }
+
+#[test]
+fn writes_are_refused_for_a_full_disk_only_after_an_expendable_file_has_given_way() {
+    let mut journal = journal();
+    assert_eq!(run(&mut journal, BEGIN, |_| false), None);
+    journal.append(BEGIN, 5, kevy_proto::log::push_earlier_runs_settled);
+    let fail_writes = |journal: &mut Journal, now| {
+        while let Some(write) = run(journal, now, |it| it.task == DiskTask::LogWrite) {
+            journal.handle_done(write.task, Err(full_disk()), now);
+        }
+    };
+    assert!(!journal.note_expendable_file(BEGIN));
+    fail_writes(&mut journal, BEGIN);
+    assert_eq!(journal.fault(), None);
+    assert!(journal.note_expendable_file(BEGIN));
+    for retry in 1..=2 {
+        fail_writes(&mut journal, BEGIN + RETRY_AFTER * retry);
+    }
+    assert_eq!(journal.fault(), Some(&full_disk()));
+}

@@ -68,6 +68,8 @@ pub(crate) struct Sockets {
     /// The connection that has sent `SHUTDOWN`.
     stopper: Option<Slot>,
     to_close: VecDeque<Slot>,
+    /// The connections whose sending side must be closed. They precede `to_close`, which may name them too.
+    to_end: BTreeSet<u32>,
     /// Client connections that become replication links instead of closing, each with the shard that takes it over.
     passed: Vec<(Slot, ShardId, Peer)>,
     readable: VecDeque<Slot>,
@@ -84,6 +86,15 @@ impl Sockets {
 
     pub(crate) fn close(&mut self, slot: Slot) {
         self.to_close.push_back(slot);
+    }
+
+    pub(crate) fn end_output(&mut self, slot: Slot) {
+        self.to_end.insert(slot.0);
+    }
+
+    #[inline]
+    pub(crate) fn poll_end_of_output(&mut self) -> Option<Slot> {
+        (!self.to_end.is_empty()).then(|| self.to_end.pop_first().map(Slot))?
     }
 
     /// Hands a closing client connection to shard `to`, where it stays open as a replication link.

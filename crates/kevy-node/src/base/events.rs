@@ -61,7 +61,9 @@ pub enum NodeEvent<'a> {
     JobStarted,
     /// A long request runs on its shard, because a snapshot is in the middle of one of its values.
     JobMetSnapshot,
-    /// The result of a long write or script was dropped, because its keys had changed.
+    /// The result of a script waits for the time that the script has seen.
+    JobDelayed,
+    /// The result of a long write or script was dropped, because its keys had changed or its time had passed.
     JobConflicted,
     /// The result of a long write or script was used.
     JobCommitted,

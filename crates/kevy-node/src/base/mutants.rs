@@ -130,6 +130,8 @@ pub enum Mutation {
     LateJob,
     /// The result of a job is committed although its keys have changed.
     UnvalidatedJob,
+    /// The result of a job is committed at another time than its script has seen.
+    OutdatedJob,
     /// The reply of a job does not wait until the writes that it shows are settled.
     UnsettledJob,
     /// A member commits a job to a scope that it does not write.

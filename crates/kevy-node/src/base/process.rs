@@ -33,6 +33,11 @@ pub struct Process {
     pub startup_bytes: u64,
     /// Changes how much is logged (`CONFIG SET loglevel`).
     pub set_log_level: Option<fn(LogLevel)>,
+    /// Reads how many more bytes fit into a directory.
+    pub free_bytes: Option<fn(&str) -> Option<u64>>,
+    /// The least size of the last snapshot that had no room on the disk, and when that was in Unix milliseconds. It outlasts a restart of
+    /// the shards.
+    pub declined_snapshot: Arc<parking_lot::Mutex<Option<(u64, i64)>>>,
     /// The registry of slow scripts, which all shards share.
     pub scripts: Arc<ScriptSignals>,
 }

@@ -154,6 +154,17 @@ impl Env {
         clock.map_or(self.now.unix.0 * 1000, |clock| clock.borrow().unix_micros())
     }
 
+    /// Returns when the wall clock has reached `unix_micros`, or after a millisecond at most.
+    pub(crate) fn spin_until(&self, unix_micros: i64) {
+        let Some(read) = self.config.process.fine_clock else {
+            return;
+        };
+        let end = read() + Duration::from_millis(1);
+        while self.read_unix_micros() < unix_micros && read() < end {
+            std::hint::spin_loop();
+        }
+    }
+
     /// Stores a new clock reading, and returns the previous wall-clock time.
     pub(crate) fn set_now(&mut self, now: Now) -> UnixMillis {
         let before = std::mem::replace(&mut self.now, now).monotonic;

@@ -68,6 +68,10 @@ pub struct Session {
     pub(crate) spent_write_rate: (Instant, Option<u64>),
     /// Whether the client has closed its side. Requests that it sent earlier still run.
     pub(crate) is_input_closed: bool,
+    /// The client closed its side only after it had waited for a while, so it may have given up.
+    pub(crate) may_have_given_up: bool,
+    /// Whether the parked request is held on purpose, as by a pause, and not merely behind other work.
+    pub(crate) is_held: bool,
     /// Nothing can be sent to the client any more.
     pub(crate) is_output_closed: bool,
     /// A reply outgrew `client_output_buffer_limit` while it was produced.
@@ -267,6 +271,8 @@ impl Session {
             heard_at: now.monotonic,
             spent_write_rate: (now.monotonic, None),
             is_input_closed: false,
+            may_have_given_up: false,
+            is_held: false,
             is_output_closed: false,
             has_overflowed: false,
             decoder: Decoder::with_limits(limits),

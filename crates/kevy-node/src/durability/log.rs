@@ -250,6 +250,17 @@ impl Log {
         self.has_readers = has_readers;
     }
 
+    /// Notes that the caller has a file which can give way to the log. Returns whether the caller must now remove it.
+    pub(crate) fn note_expendable_file(&mut self, env: &Env) -> bool {
+        self.journal.note_expendable_file(env.now().monotonic)
+    }
+
+    /// Deletes the files that a full disk would have deleted.
+    pub(crate) fn make_room(&mut self) {
+        let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
+        self.journal.make_room(&full.into());
+    }
+
     /// Protects the current snapshot and segments from deletion, so that a full sync can be rolled back to them.
     pub(crate) fn pin(&mut self) -> ShardImage {
         self.journal.pin()

@@ -38,6 +38,11 @@ impl ReceivedSnapshot {
         self.file.is_some() && self.queued_bytes >= BACKPRESSURE_BYTES
     }
 
+    /// How much waits for the file, if the snapshot is being written to one.
+    pub(crate) fn queued_bytes(&self) -> Option<u64> {
+        (self.file.is_some() && !self.is_given_up).then_some(self.queued_bytes as u64)
+    }
+
     pub(crate) fn push(&mut self, effects: &Requests<'_>) {
         self.queued_bytes += queued_size(effects.bytes());
         if self.is_given_up || self.queued_bytes > QUEUED_BYTES {

@@ -14,7 +14,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64};
 
 /// The bits of [`SharedLog::state`].
 const IS_ALWAYS: u16 = 1;
@@ -42,6 +42,8 @@ pub(super) struct SharedLog {
     log: CachePadded<Mutex<Option<Log>>>,
     /// Flags that seldom change. They are updated whenever the lock is released.
     state: AtomicU16,
+    /// Keys that were evicted at the start are still to be logged, so clients' writes wait as if a sync were overdue.
+    owes_evictions: AtomicBool,
     /// Whether a shard is writing to the log, and whether other shards have left their commits for it to log afterwards.
     writer: CachePadded<AtomicU8>,
     fault: Mutex<Option<DiskFault>>,
@@ -83,7 +85,10 @@ impl Drop for LogGuard<'_> {
             | bit(log.awaits_replicas(), AWAITS_REPLICAS)
             | bit(log.fault().is_some(), HAS_FAULT)
             | bit(log.is_congested(), IS_CONGESTED)
-            | bit(log.unsettled.holds_writes(), IS_OVERDUE)
+            | bit(
+                log.unsettled.holds_writes() || self.shared.owes_evictions.load(Relaxed),
+                IS_OVERDUE,
+            )
             | bit(log.gathering.is_waiting(), IS_GATHERING)
             | bit(log.has_callers(), HAS_CALLERS)
             | bit(log.is_saving(), IS_SAVING)
@@ -199,6 +204,12 @@ impl Durability {
     #[inline]
     pub(crate) fn is_overdue(&self) -> bool {
         self.shared.log.has(IS_OVERDUE)
+    }
+
+    pub(crate) fn hold_writes_for_evictions(&self, is_held: bool) {
+        self.shared.log.owes_evictions.store(is_held, Relaxed);
+        // Dropping the guard publishes the flags.
+        drop(self.shared.log.lock());
     }
 
     /// Whether the log is congested or overdue. This reads the shared flags only once.

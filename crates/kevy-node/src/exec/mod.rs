@@ -76,6 +76,8 @@ pub(crate) struct Exec {
     least_excess_bytes: Option<u64>,
     /// While eviction is unfinished: `maxmemory`, and the least that memory has been above that limit.
     eviction_backlog: Option<(u64, u64)>,
+    /// On shard 0: the evictions of the start that are not in the log yet.
+    unlogged_evictions: Option<Box<kevy_log::SpillQueue>>,
     mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,

@@ -4,6 +4,7 @@
 //! script is a [speculation]: its request stays in the session's input, and is admitted as usual when the result is ready. The result is
 //! used if the keys are unchanged by then. The [queue] bounds all jobs of the process.
 
+pub(crate) mod clock;
 mod history;
 mod queue;
 pub(crate) mod reading;
@@ -17,18 +18,25 @@ pub use task::{Task, Worker};
 use crate::base::Env;
 use crate::compression::{Dictionaries, Training};
 use history::History;
+use kevy_proto::time::Instant;
 use queue::{Entry, Limits, Queue};
 use reading::{Completed, Reading};
 use speculation::Speculation;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use task::{Inbox, News, Signals, Work};
 
 /// The fewest jobs that may run at once, so that a few endless scripts do not hold up all others.
 const FEWEST_WORKERS: usize = 4;
-/// No further job starts while the running ones share this many bytes, or a quarter of `maxmemory`. A write to a shared value copies it.
+/// No further job starts while the running ones share this many bytes, or a quarter of the memory limit. A write to a shared value copies it.
 const MOST_SHARED_BYTES: u64 = 1 << 30;
+/// The same for the memory of scripts, with a sixteenth of the memory limit.
+const MOST_SCRIPT_BYTES: u64 = 1 << 30;
+/// A worker's heap, stack and Lua state take a few megabytes, so the memory limit must have this much for each job.
+const LIMIT_BYTES_PER_JOB: u64 = 64 << 20;
+/// A script reserves memory in steps of this size.
+const RESERVATION_BYTES: u64 = 256 << 10;
 
 /// How many jobs run at once in a process with this many shards.
 pub fn worker_count(shards: u16) -> usize {
@@ -42,6 +50,29 @@ pub(crate) struct SharedJobs {
     history: History,
 }
 
+/// A running script's part of the memory that scripts may take.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    shared: Arc<SharedJobs>,
+    owner: Owner,
+    most_bytes: u64,
+    /// The most that the script has asked for, or `most_bytes` if that was refused.
+    peak_bytes: u64,
+}
+
+impl Reservation {
+    /// Returns whether the script may go on with this much memory.
+    fn extend(&mut self, bytes: u64) -> bool {
+        if bytes <= self.peak_bytes {
+            return true;
+        }
+        let bytes = bytes.next_multiple_of(RESERVATION_BYTES);
+        let fits = (self.shared.queue).reserve(self.owner, bytes, self.most_bytes);
+        self.peak_bytes = if fits { bytes } else { self.most_bytes };
+        fits
+    }
+}
+
 /// The jobs of one shard's sessions, and of its replication stream. Each owner has at most one.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
@@ -51,6 +82,8 @@ pub(crate) struct Jobs {
     stages: BTreeMap<Owner, Stage>,
     /// The replies that need a store to go on: to list its keys, or to read its documents. The shard does that itself, in turns.
     in_steps: VecDeque<(Owner, Reading)>,
+    /// The results that wait for the time which their scripts have seen.
+    delayed: BTreeSet<(Instant, Owner)>,
     /// The tasks that the host has not taken yet.
     tasks: VecDeque<Task>,
 }
@@ -116,12 +149,18 @@ impl Jobs {
         self.stages.get(&owner)
     }
 
-    /// Queues a request that may write the keys with these hashes. Returns whether it may start now; otherwise [`Event::Resume`] follows.
-    pub(crate) fn enter(&mut self, env: &Env, owner: Owner, written: Vec<u64>) -> bool {
-        let is_admitted = self
-            .shared
-            .queue
-            .enter(self.entry(env, owner, written), limits(env));
+    /// Queues a request that may write the keys with these hashes. `script` is the hash of a script in the history. Returns whether it
+    /// may start now; otherwise [`Event::Resume`] follows.
+    pub(crate) fn enter(
+        &mut self,
+        env: &Env,
+        owner: Owner,
+        written: Vec<u64>,
+        script: Option<u64>,
+    ) -> bool {
+        let expected = |hash| self.history().script_bytes(hash).max(RESERVATION_BYTES);
+        let entry = (self.entry(env, owner, written)).reserving(script.map_or(0, expected));
+        let is_admitted = self.shared.queue.enter(entry, limits(env));
         let stage = if is_admitted {
             Stage::Admitted
         } else {
@@ -134,6 +173,16 @@ impl Jobs {
 
     fn entry(&self, env: &Env, owner: Owner, written: Vec<u64>) -> Entry {
         Entry::new(owner, env.id(), Arc::clone(&self.inbox), written)
+    }
+
+    /// The handle through which the owner's script reserves more memory.
+    pub(crate) fn reservation(&self, env: &Env, owner: Owner) -> Reservation {
+        Reservation {
+            shared: Arc::clone(&self.shared),
+            owner,
+            most_bytes: most_script_bytes(env),
+            peak_bytes: RESERVATION_BYTES,
+        }
     }
 
     /// Counts a job as running, even if the queue is full: a read in a batch has shared its values already.
@@ -211,7 +260,26 @@ impl Jobs {
         !self.is_idle() && (self.inbox.has_news() || !self.tasks.is_empty())
     }
 
+    /// Lets the owner's result keep its place in the queue until `until`, when [`Event::Resume`] follows.
+    pub(crate) fn delay(&mut self, owner: Owner, until: Instant) {
+        self.delayed.retain(|(_, other)| *other != owner);
+        self.delayed.insert((until, owner));
+    }
+
+    pub(crate) fn is_delayed(&self, owner: Owner) -> bool {
+        self.delayed.iter().any(|(_, other)| *other == owner)
+    }
+
+    /// When the first delayed result is due.
+    #[inline]
+    pub(crate) fn delay_deadline(&self) -> Option<Instant> {
+        self.delayed.first().map(|(until, _)| *until)
+    }
+
     pub(crate) fn poll_event(&mut self, env: &mut Env) -> Option<Event> {
+        if (self.delay_deadline()).is_some_and(|until| until <= env.now().monotonic) {
+            return (self.delayed.pop_first()).map(|(_, owner)| Event::Resume(owner));
+        }
         loop {
             let (owner, news) = self.inbox.pop()?;
             match (news, self.stages.get_mut(&owner)) {
@@ -227,6 +295,7 @@ impl Jobs {
                     return Some(Event::Read(owner, completed));
                 }
                 (News::Computed(speculation), Some(stage)) if !speculation.is_cancelled() => {
+                    speculation.teach(&self.shared.history, env.clock());
                     *stage = Stage::Computed(speculation);
                     return Some(Event::Resume(owner));
                 }
@@ -241,6 +310,7 @@ impl Jobs {
     /// Takes a computed result. The owner keeps its place in the queue, so that it can start again.
     pub(crate) fn take_result(&mut self, owner: Owner) -> Option<Box<Speculation>> {
         let stage = self.stages.get_mut(&owner)?;
+        self.delayed.retain(|(_, other)| *other != owner);
         match std::mem::replace(stage, Stage::Admitted) {
             Stage::Computed(speculation) => Some(speculation),
             other @ (Stage::Waiting
@@ -333,12 +403,17 @@ impl Drop for Jobs {
     }
 }
 
+/// The memory that the scripts which run as jobs may take together.
+pub(crate) fn most_script_bytes(env: &Env) -> u64 {
+    MOST_SCRIPT_BYTES.min(env.memory_limit_bytes().unwrap_or(u64::MAX) / 16)
+}
+
 fn limits(env: &Env) -> Limits {
+    let limit_bytes = env.memory_limit_bytes().unwrap_or(u64::MAX);
+    let affordable = u16::try_from(limit_bytes / LIMIT_BYTES_PER_JOB).unwrap_or(u16::MAX);
     Limits {
-        jobs: worker_count(env.shards()),
-        shared_bytes: match env.settings().server.maxmemory {
-            0 => MOST_SHARED_BYTES,
-            limit => MOST_SHARED_BYTES.min(limit.div_ceil(4)),
-        },
+        jobs: worker_count(env.shards().min(affordable)),
+        shared_bytes: MOST_SHARED_BYTES.min(limit_bytes.div_ceil(4)),
+        script_bytes: most_script_bytes(env),
     }
 }

@@ -23,6 +23,8 @@ pub(crate) enum Owner {
 pub(super) struct Limits {
     pub(super) jobs: usize,
     pub(super) shared_bytes: u64,
+    /// What scripts may take together. One script may take more if it runs alone.
+    pub(super) script_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -33,6 +35,8 @@ pub(super) struct Entry {
     /// The hashes of the keys that the job may write.
     written: Vec<u64>,
     shared_bytes: u64,
+    /// The memory that a script has reserved for its Lua state and its writes, or 0 for any other job.
+    script_bytes: u64,
     signals: Option<Arc<Signals>>,
 }
 
@@ -44,7 +48,15 @@ impl Entry {
             inbox,
             written,
             shared_bytes: 0,
+            script_bytes: 0,
             signals: None,
+        }
+    }
+
+    pub(super) fn reserving(self, script_bytes: u64) -> Self {
+        Self {
+            script_bytes,
+            ..self
         }
     }
 }
@@ -55,6 +67,7 @@ pub(crate) struct JobReport {
     pub(crate) running: usize,
     pub(crate) waiting: usize,
     pub(crate) shared_bytes: u64,
+    pub(crate) script_bytes: u64,
     pub(crate) started: u64,
     pub(crate) conflicts: u64,
 }
@@ -78,21 +91,37 @@ impl State {
         self.running.iter().map(|entry| entry.shared_bytes).sum()
     }
 
+    fn script_bytes(&self) -> u64 {
+        self.running.iter().map(|entry| entry.script_bytes).sum()
+    }
+
+    /// Whether the reservation of `entry` fits beside those of the running scripts.
+    fn has_room_for_script(&self, entry: &Entry, limits: Limits) -> bool {
+        let others = self.script_bytes();
+        others == 0 || others + entry.script_bytes <= limits.script_bytes
+    }
+
     fn has_room(&self, limits: Limits) -> bool {
         self.running.len() < limits.jobs && self.shared_bytes() < limits.shared_bytes
     }
 
-    /// Moves the waiting entries that may start to the end of `running`. None overtakes an earlier one that writes one of its keys.
+    /// Moves the waiting entries that may start to the end of `running`. None overtakes an earlier one that writes one of its keys, and no
+    /// script overtakes one that waits for memory.
     fn admit(&mut self, limits: Limits) {
         if self.waiting.is_empty() || !self.has_room(limits) {
             return;
         }
         let written = self.running.iter().flat_map(|entry| &entry.written);
         let (mut taken, mut at): (BTreeSet<u64>, _) = (written.copied().collect(), 0);
+        let mut admits_scripts = true;
         while at < self.waiting.len() && self.running.len() < limits.jobs {
-            let written = &self.waiting[at].written;
-            let is_free = written.iter().all(|key| !taken.contains(key));
-            taken.extend(written);
+            let entry = &self.waiting[at];
+            let mut is_free = entry.written.iter().all(|key| !taken.contains(key));
+            taken.extend(&entry.written);
+            if is_free && entry.script_bytes > 0 {
+                admits_scripts &= self.has_room_for_script(entry, limits);
+                is_free = admits_scripts;
+            }
             if is_free {
                 self.running.extend(self.waiting.remove(at));
             } else {
@@ -119,7 +148,10 @@ impl Queue {
                 .any(|key| entry.written.binary_search(key).is_ok())
         };
         debug_assert!(entry.written.is_sorted());
-        let is_admitted = state.has_room(limits) && !earlier.any(meets);
+        let fits = |it: &Entry| it.script_bytes == 0 || state.has_room_for_script(it, limits);
+        let has_memory =
+            entry.script_bytes == 0 || (fits(&entry) && state.waiting.iter().all(fits));
+        let is_admitted = state.has_room(limits) && has_memory && !earlier.any(meets);
         if is_admitted {
             state.running.push(entry);
         } else {
@@ -149,6 +181,21 @@ impl Queue {
         (state.running[at].shared_bytes, state.running[at].signals) = (bytes, signals);
         state.started += 1;
         self.is_full.store(!state.has_room(limits), Relaxed);
+    }
+
+    /// Raises the reservation of a running script to `bytes`. Returns false if that does not fit, and the script must start again alone.
+    pub(super) fn reserve(&self, owner: Owner, bytes: u64, most_bytes: u64) -> bool {
+        let mut state = self.state.lock();
+        let all = state.script_bytes();
+        let Some(entry) = state.running.iter_mut().find(|entry| entry.owner == owner) else {
+            return true;
+        };
+        let (own, others) = (entry.script_bytes, all - entry.script_bytes);
+        let fits = bytes <= own || others == 0 || others + bytes <= most_bytes;
+        if fits {
+            entry.script_bytes = own.max(bytes);
+        }
+        fits
     }
 
     /// Removes the owner's entry, if it has one. Returns the shards whose requests are admitted in its place, and which must be woken.
@@ -185,6 +232,7 @@ impl Queue {
             running: state.running.len(),
             waiting: state.waiting.len(),
             shared_bytes: state.shared_bytes(),
+            script_bytes: state.script_bytes(),
             started: state.started,
             conflicts: state.conflicts,
         }
@@ -203,6 +251,7 @@ mod tests {
     const LIMITS: Limits = Limits {
         jobs: 2,
         shared_bytes: 100,
+        script_bytes: 100,
     };
 
     fn owner(number: u16) -> Owner {
@@ -239,6 +288,20 @@ mod tests {
         assert!(queue.leave(owner(3), LIMITS).is_empty());
         assert_eq!(queue.leave(owner(0), LIMITS), [ShardId(1)]);
         assert_eq!(queue.leave(owner(1), LIMITS), [ShardId(2)]);
+    }
+
+    #[test]
+    fn scripts_run_together_only_within_their_memory_and_in_the_order_of_their_arrival() {
+        let (queue, limits) = (Queue::default(), Limits { jobs: 9, ..LIMITS });
+        let enter = |number, bytes| queue.enter(entry(number, &[]).reserving(bytes), limits);
+        assert!(enter(0, 40) && enter(1, 40));
+        assert!(queue.reserve(owner(0), 60, 100) && !queue.reserve(owner(1), 41, 100));
+        assert!(queue.leave(owner(1), limits).is_empty());
+        assert!(!enter(1, 100) && !enter(2, 1) && enter(3, 0));
+        assert_eq!(queue.leave(owner(0), limits), [ShardId(1)]);
+        assert!(queue.reserve(owner(1), 500, 100));
+        assert_eq!(queue.report().script_bytes, 500);
+        assert_eq!(queue.leave(owner(1), limits), [ShardId(2)]);
     }
 
     #[test]

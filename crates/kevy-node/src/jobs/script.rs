@@ -2,15 +2,17 @@
 //!
 //! Whatever it cannot answer exactly as a shard would makes it give up. The script then runs again on its shard, which loses only time.
 
-use super::task::Signals;
+use super::Reservation;
+use super::clock::{ScriptClock, SeenTime, Start};
+use super::task::{Clock, Signals};
 use crate::scripting::{SideVm, Source, split_arguments};
 use bytes::BytesMut;
+use kevy_engine::commands::reads_clock;
 use kevy_engine::keyspace::Scratch;
 use kevy_engine::{Command, Context, Effects};
 use kevy_lua::ScriptFlags;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
-use kevy_proto::time::Now;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -18,6 +20,8 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_millis(1);
 /// The most failed calls of one script that are kept for the statistics.
 const MOST_ERRORS: usize = 4096;
+/// A worker collects the garbage of a script that has left more than this, since its memory is no longer reserved.
+const KEPT_LUA_BYTES: usize = 1 << 20;
 
 /// What a script needs from its shard.
 #[derive(Debug)]
@@ -25,7 +29,13 @@ pub(crate) struct ScriptTerms {
     pub(crate) source: Source,
     /// The version of the scripts and libraries that `source` comes from.
     pub(crate) version: u64,
-    pub(crate) unix_micros: i64,
+    /// The hash under which the history knows the script.
+    pub(crate) hash: u64,
+    pub(crate) start: Start,
+    pub(crate) reservation: Reservation,
+    /// The memory that `maxmemory` leaves for the script's writes. A job copies the values that it changes and compresses none, so a
+    /// script that writes more needs less on its shard.
+    pub(crate) room_bytes: u64,
     pub(crate) busy_after: Duration,
     pub(crate) is_cluster: bool,
 }
@@ -40,19 +50,29 @@ pub(crate) struct ScriptReport {
     /// How often each command was called, by name.
     pub(crate) calls: Vec<(&'static str, u64)>,
     pub(crate) errors: Vec<(&'static str, ErrorReply)>,
+    pub(crate) seen_time: Option<SeenTime>,
+}
+
+/// Why a job has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    NeedsShard,
+    /// The script needs more memory than other scripts have left.
+    LacksMemory,
 }
 
 pub(super) struct Script<'a> {
-    terms: &'a ScriptTerms,
-    now: Now,
+    terms: &'a mut ScriptTerms,
+    clock: ScriptClock,
     scratch: &'a mut Scratch,
     effects: &'a mut Effects,
     signals: &'a Signals,
     declared: BTreeSet<&'a [u8]>,
     positions: Vec<usize>,
     is_read_only: bool,
-    has_given_up: bool,
+    failure: Option<Failure>,
     writes: bool,
+    lua_bytes: usize,
     /// How far `TIME` has advanced. As on a shard, it stands still until the script counts as busy.
     elapsed: Duration,
     calls: Vec<(&'static str, u64)>,
@@ -61,49 +81,61 @@ pub(super) struct Script<'a> {
 
 impl<'a> Script<'a> {
     pub(super) fn new(
-        terms: &'a ScriptTerms,
-        now: Now,
+        terms: &'a mut ScriptTerms,
+        clock: Clock,
         (scratch, effects): (&'a mut Scratch, &'a mut Effects),
         signals: &'a Signals,
     ) -> Self {
         Self {
+            clock: ScriptClock::new(terms.start, clock),
             terms,
-            now,
             scratch,
             effects,
             signals,
             declared: BTreeSet::new(),
             positions: Vec::new(),
             is_read_only: false,
-            has_given_up: false,
+            failure: None,
             writes: false,
+            lua_bytes: 0,
             elapsed: Duration::ZERO,
             calls: Vec::new(),
             errors: Vec::new(),
         }
     }
 
-    /// Runs the request `args`. Returns `None` if it must run on its shard.
+    /// Runs the request `args`.
     pub(super) fn run(
         mut self,
         vm: &mut SideVm,
         command: &Command,
         args: Args<'a>,
         reply: &mut Encoder<'_>,
-    ) -> Option<ScriptReport> {
-        let (vm, code) = vm.find(&self.terms.source, |_| true)?;
+    ) -> Result<ScriptReport, Failure> {
+        let (vm, code) = (vm.find(&self.terms.source, |_| true)).ok_or(Failure::NeedsShard)?;
         let has = |flag| code.flags().is_some_and(|flags| flags.contains(flag));
         self.writes = code.flags().is_some() && !has(ScriptFlags::NO_WRITES);
         self.is_read_only = command.flags.contains(Flags::READONLY) || has(ScriptFlags::NO_WRITES);
         if (self.writes && self.is_read_only)
             || (self.terms.is_cluster && has(ScriptFlags::NO_CLUSTER))
         {
-            return None;
+            return Err(Failure::NeedsShard);
         }
         let arguments = split_arguments(args);
         self.declared = arguments.0.iter().collect();
         let ending = vm.execute(&code, arguments, PATIENCE, &mut self, reply);
-        (!self.has_given_up).then_some(ScriptReport {
+        if vm.used_bytes() > KEPT_LUA_BYTES {
+            vm.collect_garbage();
+        }
+        // Other clients would have run between the times that the script has seen, so only one that merely reads may see several.
+        let is_validated = |seen: &SeenTime| seen.lead.is_some() || !self.effects.is_empty();
+        let seen_time = self.clock.seen();
+        if !ending.was_killed && seen_time.is_some_and(|it| it.has_advanced && is_validated(&it)) {
+            return Err(Failure::NeedsShard);
+        }
+        self.failure.map_or(Ok(()), Err)?;
+        Ok(ScriptReport {
+            seen_time: seen_time.filter(|_| !ending.was_killed),
             outcome: ending.outcome,
             was_killed: ending.was_killed,
             writes: self.writes,
@@ -115,7 +147,7 @@ impl<'a> Script<'a> {
     /// Runs one command, and returns its name. Returns `None` if only a shard can answer it.
     fn answer(&mut self, args: Args<'_>, mut reply: Encoder<'_>) -> Option<&'static str> {
         if args.len() == 1 && args.at(0).eq_ignore_ascii_case(b"time") {
-            let micros = self.terms.unix_micros + self.elapsed.as_micros() as i64;
+            let micros = self.clock.unix_micros(self.elapsed);
             reply.array(2);
             reply.bulk_integer(micros.div_euclid(1_000_000));
             reply.bulk_integer(micros.rem_euclid(1_000_000));
@@ -137,19 +169,40 @@ impl<'a> Script<'a> {
             return None;
         }
         self.writes |= writes;
-        let mut context = Context::new(self.scratch.keyspace(), reply, self.effects, self.now);
+        let now = self.clock.now(|| reads_clock(command, args));
+        let mut context = Context::new(self.scratch.keyspace(), reply, self.effects, now);
         if let Err(error) = context.run(command, args) {
             self.errors.push((command.name, error));
         }
-        context.wait.is_none().then_some(command.name)
+        let has_answered = context.wait.is_none();
+        if writes {
+            self.reserve_memory();
+        }
+        has_answered.then_some(command.name)
+    }
+
+    /// Counts the Lua state and, once the script has written, its effects and all its values, since a write copies a shared value.
+    fn reserve_memory(&mut self) {
+        let written_bytes = if self.effects.is_empty() {
+            0
+        } else {
+            self.effects.encoded().bytes().len() + self.scratch.keyspace().used_bytes()
+        };
+        if written_bytes as u64 > self.terms.room_bytes {
+            self.failure.get_or_insert(Failure::NeedsShard);
+        } else if !(self.terms.reservation).extend((self.lua_bytes + written_bytes) as u64) {
+            self.failure.get_or_insert(Failure::LacksMemory);
+        }
     }
 }
 
 impl kevy_lua::Host for Script<'_> {
     fn call(&mut self, args: Args<'_>, version: RespVersion, out: &mut BytesMut) {
         let mark = out.len();
-        let Some(name) = self.answer(args, Encoder::new(out, version)) else {
-            self.has_given_up = true;
+        let answer =
+            (self.failure.is_none()).then(|| self.answer(args, Encoder::new(out, version)));
+        let Some(name) = answer.flatten() else {
+            self.failure.get_or_insert(Failure::NeedsShard);
             out.truncate(mark);
             return Encoder::new(out, version).error(&ErrorReply::text("ERR the job has ended"));
         };
@@ -160,8 +213,13 @@ impl kevy_lua::Host for Script<'_> {
     }
 
     fn has_command(&mut self, _: Args<'_>) -> bool {
-        self.has_given_up = true;
+        self.failure.get_or_insert(Failure::NeedsShard);
         false
+    }
+
+    fn note_memory(&mut self, bytes: usize) {
+        self.lua_bytes = bytes;
+        self.reserve_memory();
     }
 
     fn attend(&mut self, elapsed: Duration) -> bool {
@@ -173,7 +231,7 @@ impl kevy_lua::Host for Script<'_> {
                 );
             }
         }
-        self.has_given_up || self.signals.must_stop()
+        self.failure.is_some() || self.signals.must_stop()
     }
 }
 
@@ -190,24 +248,35 @@ mod tests {
         let command = kevy_log::COMMANDS
             .find(RequestBuffer::from_slices([name, "k"].map(str::as_bytes)).args())
             .unwrap();
-        let terms = ScriptTerms {
+        let mut terms = ScriptTerms {
             source: Source::of_text(text),
             version: 0,
-            unix_micros: 5_000_007,
+            hash: 0,
+            room_bytes: u64::MAX,
+            start: Start {
+                unix_micros: 5_000_007,
+                ..Start::default()
+            },
+            reservation: Reservation {
+                shared: std::sync::Arc::default(),
+                owner: crate::jobs::Owner::Replica,
+                most_bytes: u64::MAX,
+                peak_bytes: 0,
+            },
             busy_after: Duration::MAX,
             is_cluster: false,
         };
         let (mut scratch, mut effects) = (Scratch::like(&mut Keyspace::new(1)), Effects::on());
         let (signals, mut out) = (Signals::default(), BytesMut::new());
         let script = Script::new(
-            &terms,
-            Now::default(),
+            &mut terms,
+            Clock::default(),
             (&mut scratch, &mut effects),
             &signals,
         );
         let reply = &mut Encoder::new(&mut out, RespVersion::V2);
-        let report = script.run(&mut SideVm::default(), command, request.args(), reply)?;
-        Some((report, out, effects.len()))
+        let report = script.run(&mut SideVm::default(), command, request.args(), reply);
+        Some((report.ok()?, out, effects.len()))
     }
 
     #[test]

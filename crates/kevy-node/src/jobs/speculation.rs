@@ -1,18 +1,21 @@
 //! Speculations: writes and scripts that run on a scratch keyspace before they have a place in the order of requests.
 
+use super::clock::SeenTime;
+use super::history::History;
 use super::script::{Script, ScriptReport};
 use super::task::{Clock, Signals};
 use crate::scripting::SideVm;
 use bytes::BytesMut;
+use kevy_engine::commands::reads_clock;
 use kevy_engine::keyspace::{Garbage, Scratch};
 use kevy_engine::{Command, Context, Effects};
 use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
-use kevy_proto::time::Now;
+use kevy_proto::time::{Instant, Now};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use super::script::ScriptTerms;
+pub(crate) use super::script::{Failure, ScriptTerms};
 
 /// What a speculation needs besides its keys.
 #[derive(Debug)]
@@ -25,7 +28,7 @@ pub(crate) struct Terms {
     pub(crate) limit_bytes: usize,
     /// Set if the command runs a script.
     pub(crate) script: Option<ScriptTerms>,
-    /// How many earlier results of this request had to be dropped, because its keys had changed.
+    /// How many earlier results of this request had to be dropped, because its keys had changed or its time had passed.
     pub(crate) conflicts: u8,
 }
 
@@ -48,8 +51,8 @@ pub(crate) struct Speculation {
     scratch: Scratch,
     effects: Effects,
     signals: Arc<Signals>,
-    /// `None` until a worker has run the request, and if it must run on its shard after all.
-    outcome: Option<Outcome>,
+    /// This is [`Failure::NeedsShard`] until a worker has run the request.
+    outcome: Result<Outcome, Failure>,
 }
 
 impl Speculation {
@@ -60,7 +63,7 @@ impl Speculation {
             scratch,
             effects,
             signals,
-            outcome: None,
+            outcome: Err(Failure::NeedsShard),
         })
     }
 
@@ -92,8 +95,25 @@ impl Speculation {
         &self.effects
     }
 
-    pub(crate) fn outcome(&self) -> Option<&Outcome> {
-        self.outcome.as_ref()
+    pub(crate) fn outcome(&self) -> Result<&Outcome, Failure> {
+        self.outcome.as_ref().map_err(|failure| *failure)
+    }
+
+    /// The time at which the result must be committed, if that matters.
+    pub(crate) fn commit_time(&self) -> Option<SeenTime> {
+        let seen = self.outcome().ok()?.script.as_ref()?.seen_time?;
+        (seen.lead.is_some() || self.has_changes()).then_some(seen)
+    }
+
+    /// Records what a script has needed, now that its result has reached the shard.
+    pub(super) fn teach(&self, history: &History, now: Instant) {
+        let Some(script) = &self.terms.script else {
+            return;
+        };
+        history.note_script_bytes(script.hash, script.reservation.peak_bytes);
+        if let Some(seen) = self.commit_time() {
+            history.note_time_after_clock(script.hash, now.saturating_since(seen.read_at));
+        }
     }
 
     /// Whether the request has changed a key. Otherwise it counts as a read at the time when its keys were shared.
@@ -104,7 +124,8 @@ impl Speculation {
     /// Moves the effects to `effects`, and returns the rest of the result.
     pub(crate) fn conclude(&mut self, effects: &mut Effects) -> Outcome {
         effects.adopt(&mut self.effects);
-        self.outcome.take().expect("the result was validated")
+        std::mem::replace(&mut self.outcome, Err(Failure::NeedsShard))
+            .expect("the result was validated")
     }
 
     pub(crate) fn into_garbage(self) -> Garbage {
@@ -113,19 +134,19 @@ impl Speculation {
 
     pub(super) fn compute(&mut self, vm: &mut SideVm, clock: Clock) {
         if !self.is_cancelled() {
-            let (outcome, took) = clock.time(|| self.run(vm));
+            let (outcome, took) = clock.time(|| self.run(vm, clock));
             self.outcome = outcome.map(|outcome| Outcome { took, ..outcome });
         }
     }
 
-    fn run(&mut self, vm: &mut SideVm) -> Option<Outcome> {
-        let (terms, mut outcome) = (&self.terms, Outcome::default());
+    fn run(&mut self, vm: &mut SideVm, clock: Clock) -> Result<Outcome, Failure> {
+        let (terms, mut outcome) = (&mut self.terms, Outcome::default());
         let mut reply =
             Encoder::new(&mut outcome.reply, terms.version).with_limit(terms.limit_bytes);
-        if let Some(script) = &terms.script {
+        if let Some(script) = &mut terms.script {
             let script = Script::new(
                 script,
-                terms.now,
+                clock,
                 (&mut self.scratch, &mut self.effects),
                 &self.signals,
             );
@@ -137,11 +158,12 @@ impl Speculation {
             outcome.writes = report.writes && !report.was_killed;
             outcome.script = Some(report);
         } else {
+            debug_assert!(!reads_clock(terms.command, terms.request.args()));
             let mut context =
                 Context::new(self.scratch.keyspace(), reply, &mut self.effects, terms.now);
             outcome.error = context.run(terms.command, terms.request.args()).err();
             (outcome.is_over_limit, outcome.writes) = (context.reply.is_over_limit(), true);
         }
-        Some(outcome)
+        Ok(outcome)
     }
 }

@@ -67,9 +67,13 @@ pub(super) enum Work {
 pub(super) struct Clock(Option<fn() -> Instant>);
 
 impl Clock {
+    pub(super) fn read(self) -> Option<Instant> {
+        self.0.map(|clock| clock())
+    }
+
     /// Runs `work`, and returns how long that took.
     pub(super) fn time<T>(self, work: impl FnOnce() -> T) -> (T, Duration) {
-        let read = || self.0.map(|clock| clock()).unwrap_or_default();
+        let read = || self.read().unwrap_or_default();
         let (began, result) = (read(), work());
         (result, read().saturating_since(began))
     }
@@ -92,6 +96,11 @@ impl Task {
 
     pub(super) fn of_training(dictionaries: Arc<Dictionaries>, training: Arc<Training>) -> Self {
         Self(Inner::Training(dictionaries, training))
+    }
+
+    /// Whether a replica's stream waits for this task. It must then not wait for those of clients.
+    pub fn is_replay(&self) -> bool {
+        matches!(&self.0, Inner::Job(job) if job.owner == Owner::Replica)
     }
 
     /// Does the work, and leaves the result for the shard.

@@ -196,13 +196,29 @@ impl Replication {
     /// Handles a completed operation on the spool file.
     pub(crate) fn handle_unsent(&mut self, result: DiskResult) {
         if let Err(reason) = self.unsent.spool.handle_disk(result) {
-            tracing::warn!(
-                "Cannot keep the snapshot for a slow replica in {reason}. The full sync begins again, and keeps changed keys in memory. Check the disk"
-            );
-            mark!(spool_of_a_full_sync_fails);
-            self.unsent.has_failed = true;
-            self.abandon_full_sync();
+            self.give_up_spool(&reason);
         }
+    }
+
+    pub(crate) fn has_spool_file(&self) -> bool {
+        self.unsent.spool.has_file()
+    }
+
+    /// Removes the spool file if the log needs its room.
+    pub(crate) fn let_spool_give_way(&mut self, cx: &mut Context<'_>) {
+        let is_in_the_way = cx.log.note_expendable_file(cx.env);
+        if is_in_the_way && (self.full_sync.as_ref()).is_some_and(|it| it.walk.is_spooling()) {
+            self.give_up_spool(&format!("{SENDING_FILE}: the log needs its room"));
+        }
+    }
+
+    fn give_up_spool(&mut self, reason: &str) {
+        tracing::warn!(
+            "Cannot keep the snapshot for a slow replica in {reason}. The full sync begins again, and keeps changed keys in memory. Check the disk"
+        );
+        mark!(spool_of_a_full_sync_fails);
+        self.unsent.has_failed = true;
+        self.abandon_full_sync();
     }
 
     /// Whether some replica needs the results of commands such as `COPY` instead of the commands. `None` if that is

@@ -5,6 +5,7 @@
 //! (`unloading`). On disk they stay until the new ones are durable (`visibility`).
 
 use super::dataset::Integrity;
+use super::disk_room::{self, Arrived};
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
 use crate::durability::{ReceivedSnapshot, SaveKind};
@@ -33,6 +34,7 @@ pub(super) enum Install {
 pub(crate) struct IncomingKeys {
     reader: SnapshotReader,
     copy: ReceivedSnapshot,
+    arrived: Arrived,
     libraries: Vec<RequestBuffer>,
     /// The old keys must leave memory before more of the snapshot is read.
     lacks_memory: bool,
@@ -47,6 +49,7 @@ impl IncomingKeys {
         if self.fault.is_some() {
             return;
         }
+        self.arrived.add(chunk.len());
         self.reader.leave_blocks_to(stores);
         let read = self.reader.take(chunk, |entry| {
             match entry {
@@ -76,6 +79,10 @@ impl IncomingKeys {
         if self.reader.has_expanded() {
             self.copy.give_up();
         }
+    }
+
+    fn lack_of_room(&mut self, env: &Env) -> Option<String> {
+        self.arrived.lack_of_room(env, self.copy.queued_bytes())
     }
 
     /// Checks the snapshot after its last chunk. `loaded` is the number of keys that the stores loaded, or the command that failed.
@@ -138,6 +145,40 @@ impl Replication {
         {
             copy.write(cx.env, cx.log);
         }
+        if let Some(Install::Loading(incoming)) = self.install.as_deref_mut()
+            && incoming.arrived.is_look_due()
+            && let Some(reason) = incoming.lack_of_room(cx.env)
+        {
+            self.decline_snapshot(cx, reason);
+        }
+    }
+
+    /// Ends the full sync for lack of room on the disk. The sink then has the install aborted.
+    fn decline_snapshot(&mut self, cx: &mut Context<'_>, reason: String) {
+        let until = cx.env.now().monotonic + disk_room::RETRY_AFTER;
+        if let Some(sink) = self.sink_mut() {
+            sink.decline_snapshot(until);
+        }
+        self.links.declined_until = Some(until);
+        cx.log.make_room();
+        if cx.env.logs_refusal(&reason) {
+            tracing::error!("{reason}");
+        }
+        self.links.error = Some(reason);
+    }
+
+    /// Keeps the sink from connecting while its snapshot would be declined again, since each attempt interrupts reads.
+    pub(super) fn wait_for_disk_room(&mut self, env: &Env) {
+        let declined_until = self.links.declined_until.take();
+        let until = env.now().monotonic + disk_room::RETRY_AFTER;
+        // A sink with another deadline has been given another primary.
+        if let Some(sink) = self.sink_mut()
+            && sink.deadline() == declined_until
+            && Arrived::default().lack_of_room(env, None).is_some()
+        {
+            sink.postpone(until);
+            self.links.declined_until = Some(until);
+        }
     }
 
     pub(crate) fn is_loading_snapshot(&self) -> bool {
@@ -190,6 +231,11 @@ impl Replication {
             return;
         }
         match incoming.verify(loaded) {
+            Ok(()) if let Some(reason) = incoming.lack_of_room(cx.env) => {
+                incoming.copy.discard(cx.log);
+                self.decline_snapshot(cx, reason);
+                self.abort_install(cx);
+            }
             Ok(()) => self.install = Some(Box::new(Install::Complete(position, incoming))),
             Err(fault) => {
                 incoming.copy.discard(cx.log);

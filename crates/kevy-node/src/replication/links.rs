@@ -10,6 +10,7 @@ use crate::base::{ConnectionKind, Env, Peer, Slot};
 use crate::metrics::Metrics;
 use bytes::{Buf, Bytes};
 use kevy_proto::ids::ShardId;
+use kevy_proto::time::Instant;
 use kevy_replicate::psync::Psync;
 use kevy_replicate::{LinkId, Share, Sink, Source};
 use std::collections::{BTreeMap, VecDeque};
@@ -34,6 +35,8 @@ pub(super) struct Links {
     pub(super) is_unreachable: bool,
     /// Why the link to a kevy primary last failed, until it has recovered.
     pub(super) error: Option<String>,
+    /// Until when the sink waits because the disk had no room for a snapshot.
+    pub(super) declined_until: Option<Instant>,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]

@@ -19,6 +19,7 @@ mod cut_over;
 mod dataset;
 mod discarding;
 mod discovery;
+mod disk_room;
 mod events;
 mod full_sync;
 mod health;
@@ -375,6 +376,9 @@ impl Replication {
         let now = cx.env.now().monotonic;
         if self.source.deadline().is_some_and(|at| at <= now) {
             self.source.handle_timeout(now);
+        }
+        if self.links.declined_until.is_some_and(|at| at <= now) {
+            self.wait_for_disk_room(cx.env);
         }
         if let Some(sink) = self.sink_mut()
             && sink.deadline().is_some_and(|at| at <= now)

@@ -84,6 +84,11 @@ impl SpoolFile {
         };
     }
 
+    /// Whether the file may take room on the disk.
+    pub(super) fn has_file(&self) -> bool {
+        self.written_bytes > 0 || self.is_stale || self.is_busy()
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         self.operation.is_some()
     }

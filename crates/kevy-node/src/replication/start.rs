@@ -27,23 +27,7 @@ impl Replication {
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
-            // The data may come from another group, with election epochs that this member never saw. Forget its replication position
-            // then, so that it counts as standalone data with which a new group can form.
-            let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
-            recovered.take_if(|position| {
-                position
-                    .history
-                    .tip()
-                    .is_some_and(|tip| tip.id.is_outside_group() && tip.epoch > known)
-            });
-            return Some(Self::start_as_replica(
-                cx,
-                shared,
-                recovered,
-                is_doubtful,
-                None,
-                Provenance::default(),
-            ));
+            return Some(Self::start_as_member(cx, shared, recovered, is_doubtful));
         }
         if cx.env.has_scopes() {
             return Some(Self::start_as_primary(cx, shared, recovered));
@@ -99,6 +83,23 @@ impl Replication {
             upstream,
             provenance,
         ))
+    }
+
+    fn start_as_member(
+        cx: &mut Context<'_>,
+        shared: Arc<SharedStreams>,
+        mut recovered: Option<Position>,
+        is_doubtful: bool,
+    ) -> Self {
+        // The data may come from another group, with election epochs that this member never saw. Forget its replication position
+        // then, so that it counts as standalone data with which a new group can form.
+        let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
+        recovered.take_if(|position| {
+            (position.history.tip())
+                .is_some_and(|tip| tip.id.is_outside_group() && tip.epoch > known)
+        });
+        let provenance = Provenance::default();
+        Self::start_as_replica(cx, shared, recovered, is_doubtful, None, provenance)
     }
 
     /// Starts as a standalone server, which has no stream until a replica connects. The log keeps counting offsets, so

@@ -161,18 +161,27 @@ impl Scripts {
 
     /// Whether the script that a request runs may write, as far as its command and its flags tell.
     pub(crate) fn may_script_write(&self, row: &Command, args: Args<'_>) -> bool {
-        if row.flags.contains(Flags::READONLY) {
-            return false;
-        }
-        let flags = if row.kind == Kind::Eval {
+        !row.flags.contains(Flags::READONLY)
+            && !(self.declared_flags(row, args))
+                .is_some_and(|it| it.contains(ScriptFlags::NO_WRITES))
+    }
+
+    /// Whether the flags of the script that a request runs forbid it on a full server. A script without flags is checked call by call.
+    pub(crate) fn script_needs_memory(&self, row: &Command, args: Args<'_>) -> bool {
+        (self.declared_flags(row, args)).is_some_and(|flags| {
+            !flags.contains(ScriptFlags::NO_WRITES) && !flags.contains(ScriptFlags::ALLOW_OOM)
+        })
+    }
+
+    fn declared_flags(&self, row: &Command, args: Args<'_>) -> Option<ScriptFlags> {
+        if row.kind == Kind::Eval {
             ScriptFlags::of_script(args.at(1)).ok().flatten()
         } else if row.kind == Kind::EvalSha {
             digest_of(args.at(1)).and_then(|digest| self.shared.cache.read().get(&digest)?.flags)
         } else {
             let function = self.libraries.function(args.at(1));
             function.map(|function| function.flags)
-        };
-        !flags.is_some_and(|flags| flags.contains(ScriptFlags::NO_WRITES))
+        }
     }
 
     /// `SCRIPT FLUSH`.

@@ -14,7 +14,7 @@ use kevy_proto::ids::ShardId;
 /// Output of at least this size is sent immediately, instead of at the end of the event-loop iteration.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
 
-/// How many bytes a session that is paused, or waits for a job, buffers before it is no longer read.
+/// How many bytes a session that is paused buffers before it is no longer read.
 const PAUSED_INPUT_BYTES: usize = 16 * 1024 * 1024;
 
 /// The component that a connection belongs to.
@@ -287,7 +287,7 @@ impl Shard {
         if std::mem::replace(&mut session.is_input_closed, true) {
             session.is_output_closed = true;
         } else {
-            self.drop_abandoned_requests(&mut session);
+            self.note_end_of_input(&mut session);
         }
         self.return_session(session);
         if self.clients.session(slot).is_some_and(Session::is_drained) {
@@ -465,8 +465,8 @@ impl Shard {
             // bounds its input.
             State::Blocked if session.is_blocked() => true,
             State::Blocked | State::Paused | State::Parked => {
-                // A pause or a job can be long, and a disconnect is noticed only behind all that the client has sent.
-                let most = if session.is_paused() || session.has_job {
+                // A pause can be long, and a disconnect is noticed only behind all that the client has sent.
+                let most = if session.is_paused() {
                     let limit = self.env.settings().server.client_query_buffer_limit;
                     PAUSED_INPUT_BYTES.min(limit as usize / 4)
                 } else {

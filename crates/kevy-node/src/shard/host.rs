@@ -33,7 +33,7 @@ pub trait Host: Transport + Mesh + Clock + Storage {
     }
 
     /// Runs `task` on a worker thread, and then wakes this shard. Up to [`worker_count`](crate::jobs::worker_count) tasks of the process
-    /// must be able to run at once.
+    /// must be able to run at once, and beside them one that [is a replay](Task::is_replay).
     fn start_task(&mut self, _task: Task) {}
 }
 
@@ -181,6 +181,9 @@ pub trait Transport {
     /// Closes the connection: the peer sees the end of the stream after what was sent. The slot is free from the next event-loop
     /// iteration on.
     fn close(&mut self, slot: Slot);
+
+    /// Closes only the sending side of a connection that has nothing left to send. This may be repeated.
+    fn end_output(&mut self, slot: Slot);
 
     /// As [`Transport::close`], but the peer sees the end of the stream only when the process has ended.
     fn close_at_exit(&mut self, slot: Slot) {

@@ -63,13 +63,21 @@ impl Shard {
         self.queue_sorted(&mut sorter);
         let progress = progress.map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
         if progress == LoadProgress::Done || loader.has_ended_snapshot() {
-            let keys = self.finish_replays(target).map_err(|request| {
+            let failed = |request| {
                 format!(
                     "{file}: cannot replay the command {request}. Check that no newer kevy wrote it"
                 )
-            })?;
+            };
+            let keys = self.finish_replays(target).map_err(failed)?;
+            if self.has_spilled() {
+                loader.skip_snapshot_check();
+            }
             let checked = loader.check_snapshot(keys as usize);
             checked.map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
+            if progress == LoadProgress::Done && target == Target::Start {
+                self.restore_spilled().map_err(failed)?;
+                (self.durability).hold_writes_for_evictions(self.has_unlogged_evictions());
+            }
         }
         Ok(progress)
     }

@@ -220,6 +220,9 @@ impl Shard {
         } else {
             self.continue_expiry();
         }
+        if self.may_log_evictions() {
+            self.log_evictions();
+        }
         self.continue_compaction();
         self.continue_compression();
         self.continue_indexing();
@@ -330,6 +333,7 @@ impl Shard {
                     || self.clients.has_mail(&self.env)))
             || self.has_expiry_backlog()
             || self.is_indexing()
+            || self.may_log_evictions()
             || self.env.has_wakes()
             || self.clients.has_events()
             || self.clients.has_arrivals()

@@ -358,7 +358,9 @@ impl Shard {
 
     /// `REPLICAOF` and `FAILOVER`, on shard 0.
     pub(super) fn change_role(&mut self, caller: Caller, role_request: &RoleRequest) {
-        if self.durability.has_save_points(&self.env) {
+        if self.has_unlogged_evictions() {
+            self.reply(caller, Answer::Failed(LOADING));
+        } else if self.durability.has_save_points(&self.env) {
             self.change_role_with_log(caller, role_request);
         } else if let Some(refusal) = self.refusal_without_log() {
             self.refuse_caller(caller, refusal);

@@ -132,6 +132,9 @@ impl Shard {
 
     /// Continues snapshots for replicas. Called once per event-loop iteration.
     pub(super) fn drive_full_syncs(&mut self) {
+        if (self.replication.as_deref()).is_some_and(Replication::has_spool_file) {
+            self.with_replication(Replication::let_spool_give_way);
+        }
         let Some(replication) = self.replication.as_deref_mut() else {
             return;
         };

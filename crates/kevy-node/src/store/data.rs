@@ -34,6 +34,8 @@ pub(crate) struct Store {
     pub(crate) log: LogBuffer,
     /// Keyspaces that are being loaded to replace `keyspace`, indexed by [`Replacement`].
     replacements: [Option<Box<Keyspace>>; 2],
+    /// Set while the keys are loaded at the start, if those that exceed `maxmemory` are to be set aside.
+    pub(crate) spill: Option<Box<kevy_log::Spill>>,
     /// The id of the snapshot pass that is iterating over `keyspace`, or 0 if there is none.
     pub(crate) walk: u64,
     /// The scopes that the uncommitted writes in `log` change.
@@ -84,6 +86,7 @@ impl Store {
             compresses: false,
             log: LogBuffer::default(),
             replacements: [None, None],
+            spill: None,
             walk: 0,
             changed: Changed::default(),
             tap: None,

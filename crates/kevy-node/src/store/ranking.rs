@@ -26,7 +26,7 @@ const LEAD: u64 = TURNOVER / 64;
 /// A store's keys are sampled again for eviction once their number has grown by this fraction (1/32), since the new
 /// keys may be better candidates.
 const GROWTH_PART: usize = 32;
-/// Keys may be evicted while another store has up to this many values left to compress.
+/// Keys may be evicted while another store has up to this many small values left to compress.
 const FEW_VALUES: usize = 64;
 
 /// The memory use and eviction scores of all stores. Maintained only under `maxmemory`.

@@ -430,6 +430,27 @@ impl Sink {
         };
     }
 
+    /// Gives up a snapshot that is arriving or has been handed over, because the caller has no room for it, and connects again at `until`.
+    /// It does nothing in between, when only the snapshot's end is still to be polled.
+    pub fn decline_snapshot(&mut self, until: Instant) {
+        if std::mem::take(&mut self.end_handed) {
+            (self.installing, self.position) = (None, None);
+        } else if !matches!(self.state, State::Loading(_)) {
+            return;
+        }
+        if !matches!(self.state, State::Stopped) {
+            self.stop();
+            self.state = State::Resting { until };
+        }
+    }
+
+    /// Postpones the next attempt to connect, if the sink is waiting for one.
+    pub fn postpone(&mut self, to: Instant) {
+        if let State::Resting { until } = &mut self.state {
+            *until = to;
+        }
+    }
+
     /// Whether this is the connection that the sink has asked for.
     pub fn awaits(&self, link: LinkId) -> bool {
         link == self.link && matches!(self.state, State::Connecting { .. })

@@ -2,6 +2,7 @@
 
 use crate::history::{Operation, Outcome};
 use crate::reply::{Reply, Request};
+use crate::workloads::serializable::time_of;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +25,8 @@ pub(super) struct Command<'a> {
     pub(super) kind: Kind<'a>,
     /// The keys that the connection watches until this command runs.
     pub(super) watched: Vec<&'a [u8]>,
+    /// The time at which it has run, if its reply shows that.
+    pub(super) unix_millis: Option<i64>,
 }
 
 pub(super) enum Kind<'a> {
@@ -82,6 +85,7 @@ impl<'a> Connection<'a> {
                 operation,
                 kind,
                 watched,
+                unix_millis: time_of(operation),
             });
         }
         connection.frames.sort_by_key(|frame| frame.returned);

@@ -16,6 +16,8 @@ use std::time::Duration;
 pub(super) struct State {
     snapshot: SnapshotId,
     cursors: Vec<Cursor>,
+    /// The time of the last command that has shown its time.
+    pub(super) unix_millis: Option<i64>,
     /// Blocked connections, in the order of their arrival.
     pub(super) blocked: Vec<usize>,
 }
@@ -34,6 +36,8 @@ pub(super) enum Refusal<'a> {
     Finished,
     /// Its command was sent after a frame arrived that no step has produced yet.
     RealTime,
+    /// Its command has seen an earlier time than one that has run.
+    Clock,
     Blocked,
     /// `INFO` counted more blocked clients than there are.
     TooFewBlocked,
@@ -65,6 +69,7 @@ impl<'a> Model<'a> {
         State {
             snapshot: SnapshotId::default(),
             cursors: vec![Cursor::default(); self.connections.len()],
+            unix_millis: None,
             blocked: Vec::new(),
         }
     }
@@ -99,6 +104,10 @@ impl<'a> Model<'a> {
         }
         let connection = &self.connections[index];
         let mut next = state.clone();
+        next.unix_millis = command.unix_millis.or(state.unix_millis);
+        if next.unix_millis < state.unix_millis {
+            return Err(Refusal::Clock);
+        }
         match &command.kind {
             Kind::Queue(reply) => self.answer(&mut next, index, reply)?,
             Kind::Watch | Kind::Unwatch => self.answer(&mut next, index, &Reply::OK)?,
@@ -151,7 +160,8 @@ impl<'a> Model<'a> {
         } else {
             std::slice::from_ref(&command.operation.request)
         };
-        let run = || Rc::new(self.reference.run(state.snapshot, index, requests));
+        let from = (state.snapshot, command.unix_millis);
+        let run = || Rc::new(self.reference.run(from, index, requests));
         let key = (state.snapshot, index, state.cursors[index].commands);
         let effect = Rc::clone(self.effects.entry(key).or_insert_with(run));
         for (to, frame) in &effect.frames {

@@ -11,6 +11,7 @@ use kevy_node::replication::ReplicationConfig;
 use kevy_node::{Process, Shard, ShardConfig, Tuning};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{ReplyDecoder, encode_request};
+use kevy_proto::time::{Now, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -81,14 +82,16 @@ impl Reference {
         self.snapshots[snapshot.0].keys.contains_key(key)
     }
 
-    /// Runs one command that does not block, or `MULTI` to `EXEC`, of which only the frames of `EXEC` count.
+    /// Runs one command that does not block, or `MULTI` to `EXEC`, of which only the frames of `EXEC` count. At all other times
+    /// than that of a timed command, the clock is before every deadline.
     pub(super) fn run(
         &mut self,
-        from: SnapshotId,
+        (from, unix_millis): (SnapshotId, Option<i64>),
         connection: usize,
         requests: &[Request],
     ) -> Effect {
         self.restore(from);
+        self.set_time(unix_millis);
         let mut next = Snapshot::clone(&self.loaded);
         let mut frames = Vec::new();
         for request in requests {
@@ -102,6 +105,7 @@ impl Reference {
                 written.push(key);
             }
         }
+        self.set_time(None);
         for key in &written {
             match self.dump(key) {
                 Some(creation) => next.keys.insert(key.clone(), Rc::new(creation)),
@@ -115,6 +119,13 @@ impl Reference {
             frames,
             written,
         }
+    }
+
+    fn set_time(&mut self, unix_millis: Option<i64>) {
+        self.shard.set_time(Now {
+            unix: UnixMillis(unix_millis.unwrap_or(1)),
+            ..start()
+        });
     }
 
     fn intern(&mut self, snapshot: Snapshot) -> SnapshotId {
@@ -144,14 +155,20 @@ impl Reference {
 
     /// The request that creates `key` as it is now.
     fn dump(&mut self, key: &[u8]) -> Option<Request> {
+        let Reply::Integer(deadline) = self.send(self.admin, &request([b"PEXPIRETIME", key]))[0].1
+        else {
+            panic!("PEXPIRETIME gives an integer")
+        };
+        let deadline = deadline.max(0);
         let mut ask = |args: &[&[u8]]| strings(&self.send(self.admin, &request(args))[0].1);
         let (verb, values) = match ask(&[b"TYPE", key])[0].as_slice() {
             b"none" => return None,
-            b"string" => ("SET", ask(&[b"GET", key])),
+            b"string" if deadline == 0 => ("SET", ask(&[b"GET", key])),
             b"list" => ("RPUSH", ask(&[b"LRANGE", key, b"0", b"-1"])),
             b"set" => ("SADD", ask(&[b"SORT", key, b"ALPHA"])),
-            b"ReJSON-RL" | b"MBbloom--" => {
-                ("RESTORE", [request(["0"]), ask(&[b"DUMP", key])].concat())
+            b"string" | b"hash" | b"stream" | b"ReJSON-RL" | b"MBbloom--" => {
+                let (deadline, payload) = (request([deadline.to_string()]), ask(&[b"DUMP", key]));
+                ("RESTORE", [deadline, payload, request(["ABSTTL"])].concat())
             }
             other => panic!("snapshots hold no {}", other.escape_ascii()),
         };
@@ -197,6 +214,13 @@ impl Snapshot {
     }
 }
 
+fn start() -> Now {
+    Now {
+        unix: UnixMillis(1),
+        ..NodeClock::new(0, 0).at(Duration::ZERO)
+    }
+}
+
 fn one_shard(connections: usize) -> Shard {
     let mut settings = Settings::default();
     settings.server.threads = 1;
@@ -206,7 +230,7 @@ fn one_shard(connections: usize) -> Shard {
         settings: Arc::new(settings),
         seed: 0,
         process: Process::default(),
-        now: NodeClock::new(0, 0).at(Duration::ZERO),
+        now: start(),
         journal: None,
         replication: ReplicationConfig::default(),
         election: None,

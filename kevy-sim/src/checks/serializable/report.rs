@@ -51,6 +51,7 @@ fn obstacle(model: &mut Model, state: &State, index: usize) -> Option<String> {
             let moment = model.horizon(state)?.returned;
             format!("must follow what was received at {moment}")
         }
+        Refusal::Clock => format!("has seen a time before {}", state.unix_millis?),
         Refusal::Blocked => "is blocked and cannot time out yet".to_owned(),
         Refusal::TooFewBlocked => format!("only {} are blocked", state.blocked.len()),
         Refusal::Mismatch {

@@ -2,8 +2,9 @@
 //!
 //! `$s`, `$l` and `$z` stand for the key of a string, a list and a set, `$c` for a channel, `$i` for the index of a key, and `$v`
 //! for a value that is unique in the round. `$p` is a key that is never written.
-//! No reply may depend on the time, on chance or on an unspecified order.
+//! No reply may depend on chance or on an unspecified order, and only those of [timed scripts](super::timed) on the time.
 
+use super::timed::Timed;
 use crate::reply::{Request, request};
 use crate::swarm::pick;
 use kevy_proto::rng::Rng;
@@ -211,6 +212,8 @@ pub struct Generator {
     has_scripts: bool,
     has_transactions: bool,
     last_value: u64,
+    /// Set in a round whose requests are all timed scripts.
+    timed: Option<Timed>,
 }
 
 impl Generator {
@@ -225,6 +228,7 @@ impl Generator {
             has_scripts: rng.below(2) == 0,
             has_transactions: rng.below(3) != 0,
             last_value: 0,
+            timed: None,
             rng,
         }
     }
@@ -244,6 +248,14 @@ impl Generator {
         }
     }
 
+    /// For a round on streams and deadlines.
+    pub fn for_clocks(seed: u64, may_call_time: bool) -> Self {
+        let mut generator = Self::new(seed, 2);
+        (generator.theme, generator.has_transactions) = (&[&REGISTERS], false);
+        generator.timed = Some(Timed::new(&mut generator.rng, may_call_time));
+        generator
+    }
+
     /// Whether the round pushes and pops.
     pub fn has_lists(&self) -> bool {
         self.theme.contains(&&LISTS)
@@ -261,6 +273,7 @@ impl Generator {
     /// What creates keys before the race.
     pub fn initial_writes(&mut self, may_push: bool) -> Vec<Request> {
         let mut writes = vec![self.fill("MSET $s $v $s $v")];
+        writes.extend(self.timed.is_some().then(Timed::initial_write));
         if self.theme.contains(&&SETS) {
             writes.extend([self.fill("SADD $z 0 2 $i"), self.fill("SADD $z 1 $i")]);
         }
@@ -271,7 +284,10 @@ impl Generator {
     }
 
     /// What shows the keys after the race.
-    pub fn final_reads(&self) -> Vec<Request> {
+    pub fn final_reads(&mut self) -> Vec<Request> {
+        if self.timed.is_some() {
+            return (0..4).map(|_| self.action(false)).collect();
+        }
         let mut reads = vec!["MGET s0 s1 s2 s3".to_owned(), "DBSIZE".to_owned()];
         if self.has_lists() || self.theme.contains(&&SETS) {
             reads.extend(self.indices.iter().map(|i| format!("LRANGE l{i} 0 -1")));
@@ -397,6 +413,11 @@ impl Generator {
     }
 
     fn action(&mut self, may_block: bool) -> Request {
+        if let Some(timed) = &self.timed {
+            self.last_value += 101;
+            let index = pick(&mut self.rng, &self.indices);
+            return timed.script(&mut self.rng, index, self.last_value);
+        }
         match self.rng.below(4) {
             0 if self.has_scripts => self.script(),
             1 if may_block && self.has_lists() => {

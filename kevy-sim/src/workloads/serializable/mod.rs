@@ -3,8 +3,10 @@
 //! A coordinator resets the keys before each round and reads them afterwards, so that each round can be checked alone.
 
 mod commands;
+mod timed;
 
 pub use commands::{EVENTS, Generator, Role};
+pub use timed::time_of;
 
 use crate::checks::serializable::blocked_clients;
 use crate::client::{ANSWER_WITHIN, Client, Failure, Player};
@@ -23,7 +25,9 @@ const PIPELINE_ROUNDS: u32 = 8;
 /// How many such rounds follow with a subscriber to keyspace events, and how many requests that sends in each.
 const EVENT_ROUNDS: u32 = 6;
 const LISTENER_ACTIONS: u32 = 4;
-/// How many clients send one in such a round, at most.
+/// How many rounds on streams and deadlines a seed with jobs adds.
+const CLOCK_ROUNDS: u32 = 4;
+/// How many clients send a simple pipeline in a round, at most.
 const PIPELINES_MAX: u64 = 3;
 
 type Tasks = TaskSet<Result<(), Failure>>;
@@ -46,6 +50,9 @@ pub(super) async fn play(mut player: Player) -> Result<(), Failure> {
         if left == 0 && player.context.options.seed.is_multiple_of(2) {
             pipeline_rounds(&mut player, &mut coordinator).await?;
         }
+        if left == 0 && crate::jobs::has_jobs() {
+            clock_rounds(&mut player, &mut coordinator).await?;
+        }
         round(&mut player, &mut coordinator, (0, false), left == 0).await?;
     }
     Ok(())
@@ -64,6 +71,21 @@ async fn pipeline_rounds(player: &mut Player, coordinator: &mut Client) -> Resul
             false,
         )
         .await?;
+    }
+    player.rng = saved;
+    Ok(())
+}
+
+/// These have their own random numbers too.
+async fn clock_rounds(player: &mut Player, coordinator: &mut Client) -> Result<(), Failure> {
+    let own = Rng::from_seed(player.context.options.seed ^ 0xc10c);
+    let saved = std::mem::replace(&mut player.rng, own);
+    for _ in 0..CLOCK_ROUNDS {
+        let mut generator = Generator::for_clocks(player.rng.next_u64(), true);
+        coordinator.call(request(["FLUSHALL"])).await?;
+        exchange(coordinator, generator.initial_writes(false)).await?;
+        race(player, &mut generator, (0, false), false).await?;
+        exchange(coordinator, generator.final_reads()).await?;
     }
     player.rng = saved;
     Ok(())

@@ -105,7 +105,7 @@ impl<'a> Targets<'a> {
     /// Loads the needed keys among these effects of the snapshot.
     pub(super) fn load(&mut self, requests: &Requests<'_>) -> Result<(), String> {
         let mut failed = Ok(());
-        replay_selected(&mut self.scratch, *NOW, requests, |effect| {
+        replay_selected(&mut self.scratch, *NOW, requests, None, |effect| {
             if let Some(definitions) = &mut self.definitions
                 && (changes_libraries(effect) || changes_indexes(effect))
                 && failed.is_ok()

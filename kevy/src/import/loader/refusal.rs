@@ -16,6 +16,8 @@ pub(super) enum Refusal {
     Ambiguous,
     /// The command writes a key of this type, which kevy does not support.
     Unsupported(String),
+    /// An earlier command on its key had to wait in a temporary file, and has failed now.
+    Spilled(String),
 }
 
 impl Refusal {
@@ -38,6 +40,7 @@ impl Refusal {
                 "its result for \"{}\" depends on the version of Redis's JSON module. Run BGREWRITEAOF on the Redis and import again, import a dump instead, or accept kevy's result with `kevy import --skip-unsupported`",
                 args.at(1).escape_ascii()
             ),
+            Self::Spilled(what) => return TransferError::Spilled(what),
             Self::Misplaced => "it is not valid in an append-only file".into(),
         };
         TransferError::Request {

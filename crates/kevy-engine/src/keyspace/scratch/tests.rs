@@ -116,3 +116,18 @@ fn a_snapshot_of_a_shared_value_is_whole_and_keeps_it_from_being_shared_again() 
     assert_eq!(run(scratch.keyspace(), "HLEN k"), ":50000\r\n");
     assert_counted(&owner);
 }
+
+#[test]
+fn a_hash_is_not_current_once_one_of_its_fields_has_expired() {
+    let mut owner = filled("HSET k {} v", 3);
+    run(&mut owner, "HPEXPIRE k 100 FIELDS 1 0");
+    let scratch = shared(&mut owner);
+    let is_current = [0, 99, 101].map(|millis| {
+        let now = Now {
+            unix: UnixMillis(millis),
+            ..Now::default()
+        };
+        scratch.is_current(&mut owner, b"k", now)
+    });
+    assert_eq!(is_current, [true, true, false]);
+}

@@ -38,7 +38,7 @@ pub(crate) async fn convert(
             tracing::info!("Converting: reading log {shard} of {count}, {keys} of its keys so far");
         }
     };
-    let loaded = load(disk, old, opener, report).await?;
+    let loaded = load(disk, old, (opener, None), report).await?;
     let keys = match write(disk, layout, loaded, opener).await {
         Ok(keys) => keys,
         Err(fault) => return Err(give_up(disk, old, fault).await),

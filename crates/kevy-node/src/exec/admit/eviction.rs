@@ -48,12 +48,27 @@ impl Shard {
 
     #[inline]
     fn excess_bytes(&self, dataset_bytes: u64) -> u64 {
+        (self.charged_bytes(dataset_bytes)).saturating_sub(self.env.settings().server.maxmemory)
+    }
+
+    /// About how much the keys may still grow. It is negative if they exceed `maxmemory`.
+    pub(in crate::exec) fn room_bytes(&self) -> i64 {
+        match self.env.settings().server.maxmemory {
+            0 => i64::MAX,
+            limit => {
+                limit.min(i64::MAX as u64) as i64
+                    - self.charged_bytes(self.stores.own_bytes()) as i64
+            }
+        }
+    }
+
+    #[inline]
+    fn charged_bytes(&self, dataset_bytes: u64) -> u64 {
         // Count the store's own size, so that even an empty server exceeds a `maxmemory` of a few
         // bytes, as Redis does.
-        let bytes = size_of::<Store>() as u64
+        size_of::<Store>() as u64
             + self.env.shard_reserve_bytes()
-            + self.footprint_bytes(dataset_bytes);
-        bytes.saturating_sub(self.env.settings().server.maxmemory)
+            + self.footprint_bytes(dataset_bytes)
     }
 
     /// The bytes that eviction still has to free, including some headroom below the limit.

@@ -96,7 +96,7 @@ impl Shard {
     ) -> bool {
         let must_wait = self.is_lapse_brief() && self.request_lacks_lease(session, found, args);
         if must_wait {
-            self.park_for(session, RETRY_INTERVAL);
+            self.hold_for(session, RETRY_INTERVAL);
         }
         must_wait
     }

@@ -78,7 +78,7 @@ impl Shard {
 
     /// Suspends a session until no store is being loaded or reloaded.
     pub(in crate::exec) fn park(&mut self, session: &mut Session) {
-        session.state = State::Parked;
+        (session.state, session.is_held) = (State::Parked, false);
         session.may_batch = false;
         self.exec.parking.parked.push(session.slot);
         if self.stores.has_joined() {
@@ -99,8 +99,14 @@ impl Shard {
         self.park_for(session, RETRY_INTERVAL);
     }
 
+    /// Parks a session for a reason that acts like a pause, so that its requests are dropped if its client gives up.
+    pub(super) fn hold_for(&mut self, session: &mut Session, interval: Duration) {
+        self.park_for(session, interval);
+        session.is_held = true;
+    }
+
     pub(in crate::exec) fn park_for(&mut self, session: &mut Session, interval: Duration) {
-        session.state = State::Parked;
+        (session.state, session.is_held) = (State::Parked, false);
         let (parking, at) = (&mut self.exec.parking, self.env.clock() + interval);
         parking.stalled.push(session.slot);
         parking.retry_at = Instant::earliest(&[parking.retry_at, Some(at)]);
@@ -145,7 +151,7 @@ impl Shard {
             let message = ScopeMessage::FirstWrite(scope);
             self.send(ShardId(0), Message::Scope(Box::new(message)));
         }
-        self.park_for(session, SCOPE_RETRY_INTERVAL);
+        self.hold_for(session, SCOPE_RETRY_INTERVAL);
         true
     }
 
@@ -167,15 +173,14 @@ impl Shard {
         must_wait
     }
 
-    /// Forgets that the session at `slot` waits for a store, a scope or an index. Returns whether it did.
-    pub(crate) fn forget_parked(&mut self, slot: Slot) -> bool {
-        let Parking {
-            parked, stalled, ..
-        } = &mut self.exec.parking;
-        let before = parked.len() + stalled.len();
-        parked.retain(|other| *other != slot);
-        stalled.retain(|other| *other != slot);
-        parked.len() + stalled.len() < before
+    /// Stops retrying the session's request if that is [held](Shard::hold_for). Returns whether it was.
+    pub(crate) fn abandon_held(&mut self, session: &Session) -> bool {
+        let stalled = &mut self.exec.parking.stalled;
+        let before = stalled.len();
+        if session.is_held && session.state == State::Parked {
+            stalled.retain(|slot| *slot != session.slot);
+        }
+        stalled.len() < before
     }
 
     pub(crate) fn retry_stalled_soon(&mut self) {

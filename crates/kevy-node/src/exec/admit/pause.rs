@@ -126,15 +126,18 @@ impl Shard {
         self.scripts.sync_libraries();
         let flags = found.handler.flags();
         // While the disk is full or fails, writes are refused instead.
-        let waits = self.has_write_backpressure()
+        let is_affected = self.has_write_backpressure()
             && !self.durability.has_log_fault()
             && !flags.contains(Flags::PUBSUB)
             && (session.queue.is_none() || found.handler.kind() == Kind::Exec)
-            && writes(self, session, found, args)
-            && (self.is_disk_behind()
-                || self.awaits_overdue_writes()
-                || (self.exec.pacing.is_active(self.env.now().monotonic)
-                    && !self.admit_at_pace(session, args)));
+            && writes(self, session, found, args);
+        if is_affected && (self.is_disk_behind() || self.awaits_overdue_writes()) {
+            self.hold_for(session, BACKPRESSURE_RETRY_INTERVAL);
+            return true;
+        }
+        let waits = is_affected
+            && self.exec.pacing.is_active(self.env.now().monotonic)
+            && !self.admit_at_pace(session, args);
         if waits {
             self.park_for(session, BACKPRESSURE_RETRY_INTERVAL);
         }

@@ -34,7 +34,7 @@ impl Shard {
         if found.handler.flags().contains(Flags::NO_MULTI) {
             let error = ErrorReply::text("ERR Command not allowed inside a transaction");
             self.refuse(session, Some(found.index), &error);
-        } else if unit.is_out_of_memory {
+        } else if unit.is_out_of_memory && self.needs_memory(found, args) {
             self.refuse(session, Some(found.index), &ErrorReply::OutOfMemory);
         } else {
             if let Some(queue) = &mut session.queue {
@@ -45,6 +45,16 @@ impl Shard {
             session.finish_reply(reply);
         }
         true
+    }
+
+    /// Whether a full server refuses a request, and a transaction that has it.
+    #[cold]
+    pub(in crate::exec) fn needs_memory(&mut self, found: Found, args: Args<'_>) -> bool {
+        if found.handler.kind().is_script() {
+            self.scripts.sync_libraries();
+            return self.scripts.script_needs_memory(found.on_keys(), args);
+        }
+        found.handler.flags().contains(Flags::DENYOOM)
     }
 
     /// Replies to an invalid or disallowed request with `error`, and makes an open transaction abort. `index` is the

@@ -169,7 +169,8 @@ impl Shard {
         // A script may derive other keys from those that it declares. It must be refused before it or its transaction has written, so
         // any hidden write in their scopes counts.
         let is_script = command.kind.is_script();
-        let reads_any_key = (keys.is_empty() && kevy_member::is_read(command)) || follows_patterns(command, args);
+        let reads_any_key =
+            (keys.is_empty() && kevy_member::is_read(command)) || follows_patterns(command, args);
         let is_hidden = |key: &&[u8]| feeds.is_hidden(key, (!is_script).then(|| hash_key(key)));
         !command.flags.contains(Flags::LOADING) && (reads_any_key || keys.iter().any(is_hidden))
     }

@@ -22,6 +22,7 @@ mod observed;
 mod part;
 mod queues;
 mod replay;
+mod replay_faults;
 mod search;
 mod select;
 mod submit;
@@ -42,8 +43,8 @@ use kevy_proto::resp::Span;
 use kevy_proto::time::Instant;
 
 use part::Part;
-pub(crate) use replay::ReplayFaults;
 pub(crate) use replay::{Sorter, Target};
+pub(crate) use replay_faults::ReplayFaults;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::ops::Range;

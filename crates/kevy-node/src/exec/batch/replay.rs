@@ -18,10 +18,7 @@ use kevy_proto::log::{DERIVE, Requests, key_of_effect, split_effect};
 use kevy_proto::mutant;
 use kevy_proto::resp::Args;
 use kevy_replicate::Incoming;
-use parking_lot::Mutex;
 use smallvec::SmallVec;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::SeqCst;
 
 /// How many groups of replayed commands may be queued for one store. Beyond that, shard 0 helps to apply them.
 const QUEUED_REPLAYS: usize = 4;
@@ -53,15 +50,8 @@ pub(crate) struct Sorter {
     by_store: Vec<Records>,
 }
 
-/// For each kind of [`Target`], the first request that could not be applied.
-#[derive(Debug, Default)]
-pub(crate) struct ReplayFaults {
-    has_any: AtomicBool,
-    requests: Mutex<[Option<String>; 4]>,
-}
-
 impl Target {
-    fn index(self) -> usize {
+    pub(super) fn index(self) -> usize {
         match self {
             Self::Start => 0,
             Self::Stream(_) => 1,
@@ -293,9 +283,15 @@ impl Shard {
                 if is_rename {
                     self.announce_routed(target);
                 }
+                if let Err(request) = self.fetch_spilled(effect) {
+                    self.note_replay_fault(target, request);
+                }
+                // Borrowed keys must not be set aside in the host's spill.
+                let spill = self.stores.get(host).spill.take();
                 with_loans(&mut Latched(self, target), (map, host), effect, |latched| {
                     latched.0.carry_out_effects(host, target, &requests);
                 });
+                self.stores.get(host).spill = spill;
                 if let Target::Stream(commit_group) = target {
                     for id in kevy_log::routing::lenders(map, effect) {
                         self.stores.show(id, Some(requests), commit_group);
@@ -352,13 +348,22 @@ impl Shard {
                 applied
             }
             Target::Start | Target::Beside(_) => {
+                self.set_spill_ceiling(id);
+                let (store, now) = (self.stores.get(id), self.env.now());
+                let mut spill = store.spill.take();
+                let keyspace = target.keyspace(store);
                 keyspace.set_loading(true);
-                let applied = kevy_log::replay(keyspace, self.env.now(), requests);
+                let applied = match &mut spill {
+                    Some(spill) => kevy_log::replay_spilling(keyspace, now, requests, spill),
+                    None => kevy_log::replay(keyspace, now, requests),
+                };
                 keyspace.set_loading(false);
                 if target == Target::Beside(Replacement::FullSync) {
                     let memory = &self.shared.streams.sync_memory;
                     memory.note_loaded(before, keyspace.used_bytes());
                 }
+                store.spill = spill;
+                self.set_spill_ceiling(id);
                 applied
             }
         };
@@ -433,29 +438,6 @@ impl Shard {
         if !self.scripts.replay_libraries(effect) {
             self.note_replay_fault(target, "FUNCTION LOAD".into());
         }
-    }
-
-    #[cold]
-    fn note_replay_fault(&mut self, target: Target, request: String) {
-        let faults = &self.shared.replay_faults;
-        let mut requests = faults.requests.lock();
-        requests[target.index()].get_or_insert(request);
-        faults.has_any.store(true, SeqCst);
-        self.env.wake(ShardId(0));
-    }
-
-    /// The first request that could not be applied to this kind of target since the last call.
-    pub(crate) fn take_replay_fault(&self, target: Target) -> Option<String> {
-        let faults = &self.shared.replay_faults;
-        let mut requests = faults
-            .has_any
-            .load(SeqCst)
-            .then(|| faults.requests.lock())?;
-        let request = requests[target.index()].take();
-        faults
-            .has_any
-            .store(requests.iter().any(Option::is_some), SeqCst);
-        request
     }
 
     /// Applies the log effects that are still queued at the stores. Returns `target`'s key count, or the

@@ -88,7 +88,7 @@ impl Shard {
         let has_long = is_long(found.index, args)
             || queued.any(|queued| is_long(queued.index, queued.request.args()));
         session.has_job = has_long && session.may_use_jobs();
-        session.has_job && !self.jobs.enter(&self.env, owner, Vec::new())
+        session.has_job && !self.jobs.enter(&self.env, owner, Vec::new(), None)
     }
 
     /// Runs an admitted command that may be a job: commits the result of its speculation, starts its job, or runs it here.
@@ -164,9 +164,11 @@ impl Shard {
         if self.jobs.has_work() {
             return Some(now);
         }
-        self.jobs
-            .has_steps()
-            .then(|| self.exec.job_step_at.unwrap_or(now))
+        if self.jobs.is_idle() {
+            return None;
+        }
+        let step_at = (self.jobs.has_steps()).then(|| self.exec.job_step_at.unwrap_or(now));
+        Instant::earliest(&[step_at, self.jobs.delay_deadline()])
     }
 
     /// Delivers the results of jobs, and takes a step of one. Called once per event-loop iteration.
@@ -206,6 +208,7 @@ impl Shard {
         // The request may now be held for another reason, such as a pause. It must not keep other jobs waiting meanwhile.
         match self.jobs.stage(owner) {
             Some(Stage::Admitted) => self.cancel_job(connection),
+            Some(Stage::Computed(_)) if self.jobs.is_delayed(owner) => {}
             Some(Stage::Computed(_)) => self.jobs.leave_queue(&mut self.env, owner),
             Some(Stage::Waiting | Stage::Reading(_) | Stage::Speculating(_)) | None => {}
         }

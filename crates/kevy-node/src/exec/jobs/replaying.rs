@@ -117,7 +117,7 @@ impl Shard {
         let is_valid = result.is_for(parsed.args)
             && result
                 .outcome()
-                .is_some_and(|outcome| outcome.error.is_none())
+                .is_ok_and(|outcome| outcome.error.is_none())
             && inputs.database() == parsed.database
             && !store.keyspace.has_stagings()
             && inputs

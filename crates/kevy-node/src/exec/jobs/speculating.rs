@@ -8,8 +8,9 @@ use crate::exec::Unit;
 use crate::exec::parse::command_table::Found;
 use crate::exec::route::forward::push_keys;
 use crate::exec::run::keys::Call;
-use crate::jobs::speculation::{Outcome, ScriptTerms, Speculation, Terms};
-use crate::jobs::{Owner, Stage};
+use crate::jobs::clock::{SeenTime, Start};
+use crate::jobs::speculation::{self, Outcome, ScriptTerms, Speculation, Terms};
+use crate::jobs::{Owner, Stage, most_script_bytes};
 use crate::metrics::Failure;
 use crate::shard::Shard;
 use crate::store::hash_key;
@@ -21,8 +22,17 @@ use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Encoder, RequestBuffer};
 use std::time::Duration;
 
-/// After this many results whose keys had changed, a request runs on its shard, where it cannot be overtaken.
+/// After this many results that had to be dropped, a request runs on its shard, where it cannot be overtaken.
 const MOST_CONFLICTS: u8 = 2;
+
+/// What becomes of a computed result.
+enum Verdict {
+    Commit,
+    Wait,
+    /// The job starts again, and has had this many conflicts.
+    Retry(u8),
+    RunOnShard,
+}
 
 /// The keys of a request. The unit's plan does not list them if the server has only one shard.
 fn keys_of<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
@@ -57,22 +67,11 @@ impl Shard {
         let (owner, mut conflicts) = (Owner::Client(session.id), 0);
         match self.jobs.stage(owner) {
             Some(Stage::Waiting | Stage::Speculating(_) | Stage::Reading(_)) => return true,
-            Some(Stage::Computed(result)) => {
-                let has_outcome = result.outcome().is_some();
-                conflicts = result.terms().conflicts + 1;
-                if has_outcome && self.is_valid(unit, owner, args) {
-                    return false;
-                }
-                let result = self.jobs.take_result(owner);
-                self.discard_result(result);
-                if has_outcome {
-                    self.jobs.count_conflict();
-                    self.env.emit(NodeEvent::JobConflicted);
-                }
-                if !has_outcome || conflicts == MOST_CONFLICTS {
-                    return false;
-                }
-            }
+            Some(Stage::Computed(_)) => match self.judge_result(unit, session, args) {
+                Verdict::Commit | Verdict::RunOnShard => return false,
+                Verdict::Wait => return true,
+                Verdict::Retry(count) => conflicts = count,
+            },
             Some(Stage::Admitted) | None => {}
         }
         if !self.is_worth_speculating(unit, session, found, args) {
@@ -83,7 +82,8 @@ impl Shard {
             let keys = keys_of(found.on_keys(), args).into_iter().map(hash_key);
             let mut written: Vec<_> = keys.filter(|_| self.may_write(found, args)).collect();
             written.sort_unstable();
-            if !self.jobs.enter(&self.env, owner, written) {
+            let script = (found.handler.kind().is_script()).then(|| hash_in_history(found, args));
+            if !self.jobs.enter(&self.env, owner, written, script) {
                 return true;
             }
         }
@@ -109,6 +109,63 @@ impl Shard {
         self.jobs.start_speculation(&self.env, owner, speculation);
         self.env.emit(NodeEvent::JobStarted);
         true
+    }
+
+    /// Decides on the session's result, and drops it unless it can be committed now or later.
+    fn judge_result(&mut self, unit: &Unit, session: &Session, args: Args<'_>) -> Verdict {
+        let owner = Owner::Client(session.id);
+        let result = self.jobs.result(owner).expect("the job is done");
+        let (failure, time) = (result.outcome().err(), result.commit_time());
+        if let Some(wait) = time.and_then(|time| self.wait_until(time)) {
+            self.jobs.delay(owner, self.env.clock() + wait);
+            self.env.emit(NodeEvent::JobDelayed);
+            return Verdict::Wait;
+        }
+        if failure.is_none() && self.is_valid(unit, owner, args) {
+            return Verdict::Commit;
+        }
+        let result = self.jobs.take_result(owner).expect("it was just there");
+        if let Some(script) = (result.terms().script.as_ref()).filter(|_| !result.has_changes()) {
+            // A script that only reads cannot conflict, unless its time lies ahead.
+            self.jobs.history().forget_lead(script.hash);
+        }
+        // A script's first job only shows that it needs a lead.
+        let is_counted = time.is_none_or(|time| time.lead.is_some());
+        let conflicts = result.terms().conflicts + u8::from(is_counted);
+        self.discard_result(Some(result));
+        match failure {
+            Some(speculation::Failure::NeedsShard) => Verdict::RunOnShard,
+            Some(speculation::Failure::LacksMemory) => {
+                // The request queues again, with the reservation that the history now asks for.
+                self.cancel_job(session.id);
+                Verdict::Retry(0)
+            }
+            None => {
+                self.jobs.count_conflict();
+                self.env.emit(NodeEvent::JobConflicted);
+                if conflicts < MOST_CONFLICTS {
+                    Verdict::Retry(conflicts)
+                } else {
+                    Verdict::RunOnShard
+                }
+            }
+        }
+    }
+
+    /// How long a result must wait for the time that its script has seen. It does not wait if the clock was set back.
+    fn wait_until(&self, time: SeenTime) -> Option<Duration> {
+        let lead = time.lead.filter(|_| self.env.now().unix < time.unix)?;
+        let micros = time.unix.0 * 1000 - self.env.read_unix_micros();
+        Some(Duration::from_micros(micros.max(0) as u64))
+            .filter(|wait| *wait <= lead + Duration::from_millis(1))
+    }
+
+    /// Whether a result that is committed now takes effect at the time that its script has seen. The stores are latched, so the commit
+    /// may wait for the microsecond that `TIME` has given.
+    fn is_on_time(&self, time: SeenTime) -> bool {
+        mutant!(self.env, OutdatedJob => return true);
+        let last_micros = time.unix_micros.unwrap_or(time.unix.0 * 1000 + 999);
+        self.env.now().unix == time.unix && self.env.read_unix_micros() <= last_micros
     }
 
     fn may_write(&self, found: Found, args: Args<'_>) -> bool {
@@ -147,7 +204,7 @@ impl Shard {
 
     fn prepare_speculation(
         &mut self,
-        unit: &mut Unit,
+        unit: &Unit,
         session: &Session,
         (found, conflicts): (Found, u8),
         args: Args<'_>,
@@ -155,10 +212,19 @@ impl Shard {
         let (command, mut script) = (found.on_keys(), None);
         if command.kind.is_script() {
             let source = self.scripts.source_of(command.kind, args)?;
+            let hash = hash_in_history(found, args);
             script = Some(ScriptTerms {
                 source: source.with_seed(self.env.rng().next_u64()),
                 version: self.scripts.version(),
-                unix_micros: unit.unix_micros(&self.env),
+                hash,
+                start: Start {
+                    now: self.env.now(),
+                    at: self.env.clock(),
+                    unix_micros: self.env.read_unix_micros(),
+                    lead: self.jobs.history().lead(hash),
+                },
+                room_bytes: (self.room_bytes().max(0) as u64).max(most_script_bytes(&self.env)),
+                reservation: self.jobs.reservation(&self.env, Owner::Client(session.id)),
                 busy_after: Duration::from_millis(self.env.settings().server.busy_reply_threshold),
                 is_cluster: self.env.settings().cluster.enabled,
             });
@@ -173,6 +239,10 @@ impl Shard {
             conflicts,
         };
         let scratch = self.share_values(unit.selection.database, command, args)?;
+        let lacks_room = |script: &ScriptTerms| scratch.shared_bytes() as u64 > script.room_bytes;
+        if terms.script.as_ref().is_some_and(lacks_room) && self.may_write(found, args) {
+            return None;
+        }
         Some(Speculation::new(
             terms,
             scratch,
@@ -184,7 +254,7 @@ impl Shard {
     fn is_valid(&mut self, unit: &Unit, owner: Owner, args: Args<'_>) -> bool {
         let result = self.jobs.result(owner).expect("the job is done");
         debug_assert!(result.is_for(args), "the request has stayed in the input");
-        let writes = result.outcome().is_some_and(|outcome| outcome.writes);
+        let writes = result.outcome().is_ok_and(|outcome| outcome.writes);
         let is_unchanged = result.terms().script.as_ref().is_none_or(|script| {
             !result.has_changes()
                 || (script.version == self.scripts.version() && !self.clients.has_monitors())
@@ -196,8 +266,10 @@ impl Shard {
         }
         mutant!(self.env, UnvalidatedJob => return true);
         let (map, now, inputs) = (self.env.map(), self.env.now(), result.inputs());
-        !result.has_changes()
-            || (self.stores.effects().may_adopt(result.effects())
+        let time = result.commit_time();
+        (!result.has_changes() && time.is_none())
+            || (time.is_none_or(|time| self.is_on_time(time))
+                && self.stores.effects().may_adopt(result.effects())
                 && inputs.keys().all(|(database, key)| {
                     inputs.is_current(
                         self.stores.get(map.owner_of_key(key)).database(database),
@@ -217,7 +289,11 @@ impl Shard {
         call: Call<'_>,
     ) -> Option<BytesMut> {
         let mut result = self.jobs.take_result(Owner::Client(session.id))?;
+        let time = result.commit_time();
         let outcome = self.carry_over(unit, &mut result);
+        if let Some(unix_micros) = time.and_then(|time| time.unix_micros) {
+            self.env.spin_until(unix_micros);
+        }
         self.discard_result(Some(result));
         self.depend_on_read(unit, None, call);
         unit.has_written |= outcome.writes;

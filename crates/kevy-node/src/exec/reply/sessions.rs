@@ -59,8 +59,12 @@ impl Shard {
             if is_done
                 || self.clients.abandon_paused(&session)
                 || self.clients.abandon_waiting(&mut session)
+                || (session.may_have_given_up && self.abandon_held(&session))
             {
                 session.drain();
+            }
+            if session.may_have_given_up && session.input.is_empty() {
+                self.end_forwarded_input(&session);
             }
             self.stop_asking(session.id);
         } else if session.state == State::Draining && session.awaits_replicas.is_some() {

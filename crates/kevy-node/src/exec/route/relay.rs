@@ -113,18 +113,19 @@ impl Shard {
 
     /// Cancels a session's forwarded blocking request, so that it does not pop an element that nobody would receive.
     pub(in crate::exec) fn cancel_forwarded_wait(&mut self, session: &mut Session) {
-        if session.forwarded.is_blocking {
-            self.cancel_forwarded_requests(session);
-        }
-    }
-
-    /// Closes the link on which a session's requests are under way, so that the other member drops those that it holds.
-    pub(crate) fn cancel_forwarded_requests(&mut self, session: &mut Session) {
-        if let (Some((hop, _)), Some(scoping)) = (session.forwarded.pending, &mut self.scopes) {
+        let pending = (session.forwarded.pending).filter(|_| session.forwarded.is_blocking);
+        if let (Some((hop, _)), Some(scoping)) = (pending, &mut self.scopes) {
             scoping
                 .forwarding_mut()
                 .abandon(&mut self.env, hop.link, "the client has left");
             session.drain();
+        }
+    }
+
+    /// Passes the end of a client's input on to the member that has its last requests, which then drops those that it holds.
+    pub(in crate::exec) fn end_forwarded_input(&mut self, session: &Session) {
+        if let (Some((hop, _)), Some(scoping)) = (session.forwarded.pending, &mut self.scopes) {
+            scoping.forwarding_mut().end_output(&mut self.env, hop.link);
         }
     }
 

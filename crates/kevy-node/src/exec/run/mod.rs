@@ -17,5 +17,6 @@ pub(super) mod scan;
 mod sharded;
 mod shared_indexes;
 pub(super) mod single_key;
+mod spilling;
 pub(super) mod unit;
 pub(super) mod upstream;

@@ -79,7 +79,13 @@ impl Shard {
         let handlers = queue
             .iter()
             .map(|queued| self.commands.found(queued.index).handler);
-        let flags = handlers.map(Handler::flags).fold(Flags::NONE, Flags::with);
+        let mut flags = handlers.map(Handler::flags).fold(Flags::NONE, Flags::with);
+        if unit.is_out_of_memory
+            && (queue.iter())
+                .any(|it| self.needs_memory(self.commands.found(it.index), it.request.args()))
+        {
+            flags = flags.with(Flags::DENYOOM);
+        }
         if let Err(error) = self.admit_access(flags, unit.is_out_of_memory) {
             return Err(aborted_because(&error.to_string()));
         }

@@ -8,10 +8,18 @@ use kevy_log::{Effect, Replayer};
 use kevy_proto::resp::{Args, ErrorReply};
 
 impl Shard {
-    /// Inserts a key into its store without logging it. Call it on shard 0, before the event loop starts.
+    /// Inserts a key into its store without logging it, and compresses or evicts as the settings ask. Call it on shard 0, before the event loop starts.
     pub fn preload_key(&mut self, entry: Detached) {
         let owner = self.env.map().owner_of_key(entry.key());
-        self.latch_alone(owner).keyspace.put(entry);
+        let keyspace = &mut self.latch_alone(owner).keyspace;
+        keyspace.put(entry);
+        keyspace.set_loading(true);
+        keyspace.compress_loaded();
+        keyspace.set_loading(false);
+        if self.exceeds_room_for_loading(owner) {
+            self.latch_all();
+            self.evict_while_loading();
+        }
         self.stores.release();
     }
 

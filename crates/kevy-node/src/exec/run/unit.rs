@@ -69,7 +69,7 @@ impl Unit {
 
 impl Shard {
     /// Sets the shard's current time, such as at the start of an event-loop iteration.
-    pub(crate) fn set_time(&mut self, now: Now) {
+    pub fn set_time(&mut self, now: Now) {
         let before = self.env.set_now(now);
         self.stores.note_time(before, now.unix);
         if self.scopes.is_some() || self.election.is_some() {

@@ -113,6 +113,15 @@ impl Forwarding {
         link.fail(was_sent, &mut self.replies);
     }
 
+    /// Closes the sending side of a link, whose replies are still read. A link that has not sent all its requests by now is closed.
+    pub(crate) fn end_output(&mut self, env: &mut Env, number: u64) {
+        let link = self.links.get(&number);
+        match link.and_then(|link| link.slot.filter(|_| link.unsent_bytes() == 0)) {
+            Some(slot) => env.sockets().end_output(slot),
+            None => self.abandon(env, number, "the client has left"),
+        }
+    }
+
     /// Closes the links to members that are down, which might otherwise stay open for ever.
     pub(crate) fn abandon_silent(&mut self, env: &mut Env, is_up: impl Fn(usize) -> bool) {
         let silent = self.links.iter().filter(|(_, link)| !is_up(link.member));

@@ -16,6 +16,9 @@ pub(super) fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
     while let Some(slot) = shard.poll_output() {
         send(shard, host, slot);
     }
+    while let Some(slot) = shard.env.sockets().poll_end_of_output() {
+        host.borrow_mut().end_output(slot);
+    }
     while let Some(slot) = shard.poll_close() {
         let links = shard.lifecycle.keep_alive_links.as_mut();
         if let Some(link) = links.and_then(|links| links.release(slot)) {

@@ -144,11 +144,19 @@ fn exec_aborts_before_any_command_runs_if_maxmemory_is_exceeded() {
     );
     assert_eq!(process.ask(client, &format!("EXISTS {a}")), ":0\r\n");
     let other = process.connect(1, 0, ConnectionKind::Main);
-    let reply = process.ask(other, "MULTI\r\nGET k\r\nEXEC");
+    for needy in ["SET k v", "EVAL \"#!lua\\nreturn 1\" 0"] {
+        assert_eq!(
+            process.ask(other, &format!("MULTI\r\nGET k\r\n{needy}\r\nEXEC")),
+            "+OK\r\n+QUEUED\r\n-OOM command not allowed when used memory > 'maxmemory'.\r\n\
+             -EXECABORT Transaction discarded because of previous errors.\r\n"
+        );
+    }
     assert_eq!(
-        reply,
-        "+OK\r\n-OOM command not allowed when used memory > 'maxmemory'.\r\n\
-         -EXECABORT Transaction discarded because of previous errors.\r\n"
+        process.ask(
+            other,
+            "MULTI\r\nGET k\r\nDEL k\r\nEVAL \"return 7\" 0\r\nEXEC"
+        ),
+        "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n$-1\r\n:0\r\n:7\r\n"
     );
     process.assert_nothing_is_left();
 }

@@ -93,6 +93,7 @@ fn stats_of_jobs(shard: &Shard) -> String {
         ("jobs_running", jobs.running.to_string()),
         ("jobs_waiting", jobs.waiting.to_string()),
         ("jobs_shared_bytes", jobs.shared_bytes.to_string()),
+        ("jobs_script_bytes", jobs.script_bytes.to_string()),
         ("total_jobs", jobs.started.to_string()),
         ("total_job_conflicts", jobs.conflicts.to_string()),
         ("slow_commands_blocking", blocking.to_string()),
