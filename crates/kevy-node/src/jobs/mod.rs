@@ -413,7 +413,8 @@ fn limits(env: &Env) -> Limits {
     let affordable = u16::try_from(limit_bytes / LIMIT_BYTES_PER_JOB).unwrap_or(u16::MAX);
     Limits {
         jobs: worker_count(env.shards().min(affordable)),
-        shared_bytes: MOST_SHARED_BYTES.min(limit_bytes.div_ceil(4)),
+        // The limit of a very small container is 0, and one job must still be able to start.
+        shared_bytes: (limit_bytes / 4).clamp(1, MOST_SHARED_BYTES),
         script_bytes: most_script_bytes(env),
     }
 }
