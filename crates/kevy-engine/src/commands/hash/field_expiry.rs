@@ -2,7 +2,7 @@
 //!
 //! A deadline is always stored and logged as an absolute Unix time in milliseconds.
 
-use super::{GROW, READ, WRITE, edit, row};
+use super::{READ, WRITE, edit, row};
 use crate::commands::expiry::{Condition, Given, is, name_of};
 use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
@@ -31,10 +31,10 @@ const SINCE: &str = "7.4.0";
 /// The commands about field expiry.
 #[rustfmt::skip]
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    row("hexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in seconds.", |cx, args| hexpire(cx, args, Given::SECONDS_FROM_NOW)).syntax("@key #seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
-    row("hpexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in milliseconds.", |cx, args| hexpire(cx, args, Given::MILLIS_FROM_NOW)).syntax("@key #milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
-    row("hexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in seconds.", |cx, args| hexpire(cx, args, Given::UNIX_SECONDS)).syntax("@key ^unix-time-seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
-    row("hpexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in milliseconds.", |cx, args| hexpire(cx, args, Given::UNIX_MILLIS)).syntax("@key ^unix-time-milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hexpire", -6, WRITE, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in seconds.", |cx, args| hexpire(cx, args, Given::SECONDS_FROM_NOW)).syntax("@key #seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hpexpire", -6, WRITE, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in milliseconds.", |cx, args| hexpire(cx, args, Given::MILLIS_FROM_NOW)).syntax("@key #milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hexpireat", -6, WRITE, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in seconds.", |cx, args| hexpire(cx, args, Given::UNIX_SECONDS)).syntax("@key ^unix-time-seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hpexpireat", -6, WRITE, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in milliseconds.", |cx, args| hexpire(cx, args, Given::UNIX_MILLIS)).syntax("@key ^unix-time-milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
     row("hpersist", -5, WRITE, SINCE, PER_FIELD, "Removes the expiry of fields of a hash.", hpersist).syntax("@key FIELDS=(#numfields field+)"),
     row("httl", -5, READ, SINCE, PER_FIELD, "Returns the time to live of fields of a hash in seconds.", |cx, args| httl(cx, args, Given::SECONDS_FROM_NOW)).syntax("@key FIELDS=(#numfields field+)").tips(&[Tip::RandomOutput]),
     row("hpttl", -5, READ, SINCE, PER_FIELD, "Returns the time to live of fields of a hash in milliseconds.", |cx, args| httl(cx, args, Given::MILLIS_FROM_NOW)).syntax("@key FIELDS=(#numfields field+)").tips(&[Tip::RandomOutput]),

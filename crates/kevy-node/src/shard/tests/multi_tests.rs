@@ -158,6 +158,10 @@ fn exec_aborts_before_any_command_runs_if_maxmemory_is_exceeded() {
         ),
         "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n$-1\r\n:0\r\n:7\r\n"
     );
+    for name in ["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"] {
+        let reply = process.ask(other, &format!("{name} k 0 FIELDS 1 f"));
+        assert_eq!(reply, "*1\r\n:-2\r\n");
+    }
     process.assert_nothing_is_left();
 }
 
