@@ -316,3 +316,17 @@ fn a_follower_of_a_scope_commits_no_job_that_writes() {
         assert!(!follower.run("INFO stats").text().contains("total_jobs:0"));
     }
 }
+
+#[test]
+fn time_agrees_with_the_ids_of_a_slow_script_on_its_shard_and_as_a_job() {
+    const SCRIPT: &str = "for i = 1, 2e6 do end local time = redis.call('time') \
+        return {time[1] * 1000 + math.floor(time[2] / 1000), redis.call('xadd', KEYS[1], '*', 'f', 1)}";
+    let node = Node::standalone(2, "");
+    let mut client = node.connect();
+    for _ in 0..4 {
+        let reply = client.ask(&["EVAL", SCRIPT, "1", "stream"]);
+        let (millis, id) = (reply.items()[0].integer(), reply.items()[1].text());
+        assert_eq!(id, format!("{millis}-0"));
+    }
+    assert!(node.count("total_jobs") > 0);
+}

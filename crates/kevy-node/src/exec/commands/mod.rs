@@ -163,7 +163,7 @@ impl Shard {
     ) -> Answered {
         match (command.kind, command.name) {
             (Kind::Exec, _) => transaction::exec(self, unit, session, reply),
-            (Kind::Time, _) => server::time(unit.unix_micros(&self.env), session, reply),
+            (Kind::Time, _) => server::time(self.time_for_client(unit), session, reply),
             (Kind::Exclusive, "sync") => backup::sync(self, unit, session),
             (Kind::Exclusive, "psync") => backup::psync::psync(self, unit, session, args),
             (Kind::Exclusive, "library") => scope::library(self, unit, session, args, reply),

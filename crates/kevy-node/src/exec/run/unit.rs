@@ -59,7 +59,7 @@ impl Unit {
         self.dependencies.is_empty() && !self.reply_limit.is_exceeded
     }
 
-    /// The time for `TIME`, in microseconds since 1970.
+    /// The time of the request, in microseconds since 1970.
     pub(in crate::exec) fn unix_micros(&mut self, env: &Env) -> i64 {
         *self
             .unix_micros
@@ -68,6 +68,18 @@ impl Unit {
 }
 
 impl Shard {
+    /// The reply of `TIME`. While keys are latched it stays in the millisecond that their ids and deadlines count from, however long a
+    /// script or a transaction has run by then.
+    pub(in crate::exec) fn time_for_client(&self, unit: &mut Unit) -> i64 {
+        *unit.unix_micros.get_or_insert_with(|| {
+            let micros = self.env.read_unix_micros();
+            if self.stores.held().is_empty() {
+                return micros;
+            }
+            micros.min(self.env.now().unix.0 * 1000 + 999)
+        })
+    }
+
     /// Sets the shard's current time, such as at the start of an event-loop iteration.
     pub fn set_time(&mut self, now: Now) {
         let before = self.env.set_now(now);

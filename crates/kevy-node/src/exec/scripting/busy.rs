@@ -45,9 +45,8 @@ impl Active<'_, '_> {
         signals.report(shard.env.id(), script.clone());
         shard.refuse_parts(&busy_error(script.is_function));
         shard.serve_while_busy();
-        // Drop the cached reply of `TIME`. As in Redis, time stands still in a script only until it
-        // exceeds `busy-reply-threshold`.
-        self.unit.unix_micros = None;
+        // As in Redis, `TIME` stands still in a script only until that exceeds `busy-reply-threshold`.
+        self.unit.unix_micros = Some(shard.env.read_unix_micros());
         signals.report(shard.env.id(), script)
     }
 }
