@@ -51,7 +51,7 @@ impl Arrived {
         }
         let (needed_bytes, _) = (*declined)?;
         Some(format!(
-            "The disk has no room for the primary's snapshot, which needs at least {} MB beside this replica's copy. That copy stays readable, and can be promoted. Free some space",
+            "The disk has no room for the primary's snapshot, which needs at least {} MB beside this replica's copy. The replica keeps that copy, and can be promoted. Free some space",
             needed_bytes.div_ceil(1 << 20)
         ))
     }

@@ -85,9 +85,11 @@ impl Replication {
         };
     }
 
-    /// Gives the primary some time to begin another snapshot, after one has failed.
+    /// Gives the primary some time to begin another snapshot, after one has failed. None follows one that was declined.
     pub(super) fn postpone_rollback(&mut self, env: &Env) {
-        if let Integrity::Unloaded { rollback_at } = &mut self.integrity {
+        if self.links.declined_until.is_none()
+            && let Integrity::Unloaded { rollback_at } = &mut self.integrity
+        {
             *rollback_at = env.now().monotonic + ROLLBACK_AFTER;
         }
     }
