@@ -15,7 +15,7 @@ use kevy_proto::log::split_effect;
 use kevy_proto::resp::Args;
 
 /// Loading may exceed `maxmemory` by that divided by the first number, plus the second. So a full cache restarts without a spill.
-const SLACK: (u64, u64) = (32, 4 << 20);
+const SLACK: (u64, u64) = (32, 2 << 20);
 /// The spills of all stores together have so many chains.
 const CHAINS: usize = 1 << 18;
 /// So many batches of evictions are logged in one event-loop iteration.
