@@ -379,9 +379,15 @@ fn queries_equal_a_scan_on_one_and_on_four_shards() {
                 host.now_ms = now_ms;
                 match now_ms % 40 {
                     10 => host
-                        .alter(&format!("FT.ALTER i SCHEMA ADD none{now_ms} TEXT"))
+                        .alter(&format!("FT.ALTER i SCHEMA ADD none{now_ms} TAG"))
                         .unwrap(),
                     20 => host.build(),
+                    // A word without a field would wait for a new text field.
+                    30 => {
+                        host.alter(&format!("FT.ALTER i SCHEMA ADD none{now_ms} TEXT"))
+                            .unwrap();
+                        host.build();
+                    }
                     _ => {}
                 }
             }

@@ -57,14 +57,17 @@ fn earlier_fields_answer_while_new_ones_are_built_even_beside_a_running_query() 
     });
     let running = begin(&mut keyspace, "FT.SEARCH i *");
     run(&mut keyspace, "FT.ALTER i SCHEMA ADD new TEXT n NUMERIC");
-    let queries = ["tea", "pot", "@new:pot", "@n:[0~9]"];
+    let queries = ["@old:tea", "pot", "@new:pot", "@n:[0~9]"];
     let counts =
         |keyspace: &mut Keyspace| queries.map(|query| count(keyspace, &format!("i {query}")));
-    assert_eq!(counts(&mut keyspace), ["2000", "0", "-LOADING", "-LOADING"]);
+    assert_eq!(
+        counts(&mut keyspace),
+        ["2000", "-LOADING", "-LOADING", "-LOADING"]
+    );
     assert!(
         run(
             &mut keyspace,
-            "FT.SEARCH i tea SORTBY n DESC RETURN 1 n LIMIT 0 1"
+            "FT.SEARCH i @old:tea SORTBY n DESC RETURN 1 n LIMIT 0 1"
         )
         .contains("k1999")
     );
