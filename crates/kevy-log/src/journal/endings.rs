@@ -193,6 +193,8 @@ impl Journal {
             };
         }
         if let Some(snapshot) = self.snapshot.take() {
+            // A complete snapshot cannot give way.
+            self.expendable = Expendable::default();
             (self.base_bytes, self.saved_bytes) = (snapshot.len_bytes(), snapshot.saved_bytes);
         }
         self.backoff = Backoff::default();
