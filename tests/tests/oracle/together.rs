@@ -6,6 +6,7 @@ use super::{SEED, setting};
 use fastrand::Rng;
 use kevy_tests::connection::Connection;
 use kevy_tests::contents::{assert_same, run, state};
+use kevy_tests::process::poll;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::server::Redis;
 use std::time::Duration;
@@ -73,6 +74,11 @@ fn all_mechanisms_together_change_no_answer() {
         Node::primary(4, CONFIG),
     );
     let (replica, mut oracle) = (Node::replica_of(&primary, CONFIG), redis.connect());
+    // A dictionary is trained only on enough text, also after a restart.
+    for number in 0..STEPS {
+        let words = ["SET".into(), format!("text{number}"), word(&mut rng, "$v")];
+        assert_eq!(primary.connect().ask(&words), oracle.ask(&words));
+    }
     for _ in 0..ROUNDS {
         let (mut client, mut ballast) = (primary.connect(), primary.connect());
         run(&mut ballast, "SELECT 9");
@@ -93,7 +99,7 @@ fn all_mechanisms_together_change_no_answer() {
             "expired_keys",
             "compressed_values",
         ] {
-            assert!(primary.count(field) > 0, "{field}");
+            poll(|| (primary.count(field) > 0).then_some(())).expect(field);
         }
         // The restart then finds more than its limit has room for.
         run(&mut client, "CONFIG SET maxmemory 20mb");
