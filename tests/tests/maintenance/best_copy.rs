@@ -266,7 +266,8 @@ fn with_stale_reader() -> Members {
 
 fn await_vacancy(members: &Members) {
     members.await_reply(A, "SCOPE LIST", |reply| {
-        reply.at("bill:").text().contains("state=vacant")
+        // A member that is still starting answers with an error.
+        !matches!(reply, Reply::Error(_)) && reply.at("bill:").text().contains("state=vacant")
     });
 }
 
