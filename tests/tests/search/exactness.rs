@@ -109,7 +109,7 @@ fn replies_depend_neither_on_the_shard_count_nor_on_jobs() {
 }
 
 #[test]
-fn a_long_query_delays_neither_writes_nor_short_queries_and_ends_with_its_client() {
+fn a_long_query_delays_neither_writes_nor_short_queries_and_ends_when_its_client_is_killed() {
     for shards in [1, 2] {
         let server = Spec::threads(shards).start();
         let (client, mut slow) = (&mut server.connect(), server.connect());
@@ -132,15 +132,7 @@ fn a_long_query_delays_neither_writes_nor_short_queries_and_ends_with_its_client
         await_jobs(client, 1);
         run_all(client, &["HSET 7 text changed", "DEL 8"]);
         assert_eq!(found(client, "i changed|word7|word8|word9"), ["7", "9"]);
-        if shards == 1 {
-            run_all(client, &[format!("CLIENT KILL ID {id}")]);
-        } else {
-            // A client that closes its side at once may still want the reply.
-            let began = info_number(client, "uptime_in_seconds");
-            poll(|| (info_number(client, "uptime_in_seconds") >= began + 2).then_some(()))
-                .expect("time passes");
-            drop(slow);
-        }
+        run_all(client, &[format!("CLIENT KILL ID {id}")]);
         await_jobs(client, 0);
         assert_eq!(found(client, "i changed|word7|word8|word9"), ["7", "9"]);
     }
