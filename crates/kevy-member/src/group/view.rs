@@ -203,9 +203,10 @@ impl Scope {
     fn is_readable(&self, cx: &Context) -> bool {
         let (domain, copy) = (cx.domain(self.index), cx.copy(self.index));
         if self.term.is_some() {
-            // Once the lease has ended, another member may have taken over and accepted later writes.
-            let bound = domain.lease().end().zip(cx.policy.max_staleness);
-            return bound.is_none_or(|(end, most)| cx.now.saturating_since(end) <= most);
+            // Once the lease has ended, another member may have taken over and accepted later writes. A writer that has stepped down
+            // has no lease at all, so it cannot tell the age of its copy while its term closes.
+            let age = (domain.lease().end()).map(|end| cx.now.saturating_since(end));
+            return (cx.policy.max_staleness).is_none_or(|most| age.is_some_and(|age| age <= most));
         }
         if domain.in_sync().is_none()
             && !cx.is_unscoped(self.index)

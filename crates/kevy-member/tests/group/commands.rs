@@ -50,6 +50,7 @@ impl Members {
                 self.disks[member(to)] = self.disks[member(from)].clone();
             }
             ["fill-memory", name] => self.process(member(name)).store.is_full = true,
+            ["lag", name] => self.process(member(name)).is_lagging = true,
             ["probe", names] => members(names).for_each(|own| {
                 let member = &mut self.process(own).member;
                 let readiness = (member.replicas())

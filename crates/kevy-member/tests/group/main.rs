@@ -16,6 +16,7 @@
 //! | `delete a FILE`, `copy-directory b a` | changes the data directory of the stopped member `a` |
 //! | `half-load b` | makes the copies of the stopped member `b` look like the remains of a full sync |
 //! | `fill-memory c` | `c` has no room for more keys |
+//! | `lag a` | `a` confirms no more barriers, so a term of its own never finishes closing |
 //! | `set a KEY...`, `get a KEY` | a client's request. `set` then lets 0.1 s pass |
 //! | `move a p: a c`, `abort a p:`, `takeover a p:` | `MOVE-SCOPE p: a c`, `MOVE-SCOPE p: ABORT` or `SCOPE TAKEOVER p:`, sent to `a` |
 //! | `probe a` | judges whether `a` is ready, and lets it tell the others |

@@ -58,6 +58,8 @@ pub(crate) struct Process {
     pub(crate) view: Option<View>,
     /// The requested syncs of the log.
     syncs: Vec<(Durability, u64)>,
+    /// The threads that serve clients get each view, but are too busy to confirm a barrier.
+    pub(crate) is_lagging: bool,
 }
 
 pub(crate) struct Store {
@@ -133,6 +135,7 @@ impl Process {
             policy,
             view: None,
             syncs: Vec::new(),
+            is_lagging: false,
         }
     }
 
@@ -153,6 +156,7 @@ impl Process {
             is_busy |= !matches!(action, Action::Notice(_));
             match action {
                 Action::Publish(view) => self.view = Some(view),
+                Action::Barrier(_) if self.is_lagging => {}
                 Action::Barrier(number) => self.member.handle_barrier(number),
                 // As under `appendfsync everysec`, a write may be acknowledged before it is synced.
                 Action::Flush(kind @ Durability::Acknowledged, number) => {
