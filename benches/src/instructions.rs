@@ -47,6 +47,8 @@ impl Counted {
         let mut control = Control::connect(running.addr)?;
         // Periodic work grows with the wall time, and so with the load of the machine.
         control.call(&["CONFIG", "SET", "hz", "1"])?;
+        // Under valgrind a short script can take a millisecond, so it would become a job whenever the machine is slow.
+        control.call(&["CONFIG", "SET", "job-slower-than", "10000000"])?;
         // The memory of valgrind itself would pass for gaps in the heap.
         control.call(&["CONFIG", "SET", "activedefrag", "no"])?;
         Ok(Self {
