@@ -109,8 +109,15 @@ pub(crate) fn integer_bytes(number: i64) -> usize {
 
 /// Appends the trailing length of the element that began at `start`. It is read backwards: a byte's
 /// high bit means that more bytes precede it.
+#[inline]
 fn push_length(out: &mut Vec<u8>, start: usize) {
-    let length = out.len() - start;
+    match out.len() - start {
+        length @ 0..=127 => out.push(length as u8),
+        length => push_long_length(out, length),
+    }
+}
+
+fn push_long_length(out: &mut Vec<u8>, length: usize) {
     let bytes = length_bytes(length);
     for place in (0..bytes).rev() {
         let more = if place + 1 == bytes { 0 } else { 0x80 };

@@ -2,7 +2,7 @@
 
 use super::delete::{References, Removal, emit_with_ids};
 use super::id::{self, NewId};
-use super::{is_replayed, reply_id};
+use super::is_replayed;
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
@@ -118,24 +118,23 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     } else {
         cx.keyspace.edit_or_create(key, cx.now, cx.effects, add)??
     };
-    emit_added(cx, key, &added, pairs);
+    let id = added.id.text();
+    emit_added(cx, (key, id.as_bytes()), &added, pairs);
     cx.keyspace.note_event(EventClasses::STREAM, "xadd", key);
     if added.removal.count() > 0 {
         cx.keyspace.note_event(EventClasses::STREAM, "xtrim", key);
     }
-    reply_id(&mut cx.reply, added.id);
+    cx.reply.bulk(id.as_bytes());
     Ok(())
 }
 
-fn emit_added(cx: &mut Context<'_>, key: &[u8], added: &Added, pairs: Args<'_>) {
-    let id = added.id.text();
+fn emit_added(cx: &mut Context<'_>, (key, id): (&[u8], &[u8]), added: &Added, pairs: Args<'_>) {
     let mut digits = itoa::Buffer::new();
     if added.removal.trimmed == 0 {
-        cx.effects
-            .emit_with_tail(&[b"XADD", key, id.as_bytes()], pairs.iter());
+        cx.effects.emit_with_tail(&[b"XADD", key, id], pairs.iter());
     } else {
         let left = digits.format(added.removal.left).as_bytes();
-        let head = [b"XADD", key, b"MAXLEN", b"=", left, id.as_bytes()];
+        let head = [b"XADD", key, b"MAXLEN", b"=", left, id];
         cx.effects.emit_with_tail(&head, pairs.iter());
     }
     added.removal.emit(key, cx.effects);

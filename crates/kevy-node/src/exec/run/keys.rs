@@ -145,7 +145,8 @@ impl Shard {
 
     /// Runs a command, and passes its writes (effects) on to the log and to interested clients. The caller must already have chosen
     /// whether effects are collected.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
     pub(in crate::exec) fn run_and_record(
         &mut self,
         unit: &mut Unit,
