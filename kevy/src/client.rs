@@ -15,6 +15,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
 const READ_BYTES: usize = 64 * 1024;
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Server {
     endpoint: Endpoint,
     connection: Box<dyn Connection>,
@@ -28,6 +29,8 @@ pub(crate) struct Server {
     pub(crate) has_no_touch: bool,
     /// The database that [`Server::select`] has chosen.
     database: u32,
+    /// Each request is preceded by `ASKING`.
+    is_asking: bool,
 }
 
 impl fmt::Display for Server {
@@ -60,21 +63,9 @@ impl Server {
             has_smismember: false,
             has_no_touch: false,
             database: 0,
+            is_asking: false,
         };
-        if matches!(server.ask(&[b"PING"])?, Reply::Error(text) if text.starts_with(b"NOAUTH")) {
-            let password = std::env::var_os("REDISCLI_AUTH");
-            let password = password
-                .ok_or_else(|| server.fault("it wants a password: put that in REDISCLI_AUTH"))?;
-            // The server's error text is not shown, because it may repeat the password.
-            let login = server.call(&[
-                b"AUTH",
-                user.unwrap_or("default").as_bytes(),
-                &password.into_vec(),
-            ]);
-            login.map_err(|_| {
-                server.fault("it refuses the password: check REDISCLI_AUTH and --user")
-            })?;
-        }
+        server.log_in(user)?;
         // Keep reads from updating the keys' LRU and LFU data, which would affect eviction. Redis before 7.2 lacks this command.
         server.has_no_touch = !matches!(
             server.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"])?,
@@ -84,6 +75,41 @@ impl Server {
         server.has_pexpiretime = !is_unknown_command(&server.ask(&[b"PEXPIRETIME"])?);
         server.has_smismember = !is_unknown_command(&server.ask(&[b"SMISMEMBER"])?);
         Ok(server)
+    }
+
+    /// Logs in if the server demands it, or as the `user` that was named. A server that may need no password is not told one unasked.
+    fn log_in(&mut self, user: Option<&str>) -> io::Result<()> {
+        let is_demanded = is_refused(&self.ask(&[b"PING"])?);
+        if !is_demanded && (user.is_none() || self.is_kevy()?) {
+            return Ok(());
+        }
+        let password = std::env::var_os("REDISCLI_AUTH").map(OsStringExt::into_vec);
+        // A user may be without a password. The server's error text is not shown, because it may repeat the password.
+        let mut words = vec![&b"AUTH"[..], password.as_deref().unwrap_or_default()];
+        words.splice(1..1, user.map(str::as_bytes));
+        match (self.ask(&words)?, password) {
+            (Reply::Error(_), None) => {
+                Err(self.fault("it wants a password: put that in REDISCLI_AUTH"))
+            }
+            (Reply::Error(_), Some(_)) => {
+                Err(self.fault("it refuses the password: check REDISCLI_AUTH and --user"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_kevy(&mut self) -> io::Result<bool> {
+        let info = text(&self.ask(&[b"INFO", b"server"])?);
+        Ok(Info::parse(&String::from_utf8_lossy(&info))
+            .text("kevy_version")
+            .is_some())
+    }
+
+    /// Makes a node of a Redis Cluster answer for all keys that it has: also as a replica, and in a slot that it is still importing.
+    pub(crate) fn read_all_of_node(&mut self) -> io::Result<()> {
+        self.ask(&[b"READONLY"])?;
+        self.is_asking = true;
+        Ok(())
     }
 
     pub(crate) fn fault(&self, what: impl fmt::Display) -> io::Error {
@@ -99,6 +125,9 @@ impl Server {
     }
 
     pub(crate) fn send(&mut self, words: &[&[u8]]) {
+        if self.is_asking {
+            encode_request([&b"ASKING"[..]], &mut self.output);
+        }
         encode_request(words.iter().copied(), &mut self.output);
     }
 
@@ -109,6 +138,13 @@ impl Server {
     }
 
     pub(crate) fn read(&mut self) -> io::Result<Reply> {
+        if self.is_asking {
+            self.read_next()?;
+        }
+        self.read_next()
+    }
+
+    fn read_next(&mut self) -> io::Result<Reply> {
         let mut decoder = ReplyDecoder::new();
         loop {
             if let Some((reply, length)) = decoder
@@ -129,7 +165,7 @@ impl Server {
         }
     }
 
-    fn ask(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
+    pub(crate) fn ask(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         self.send(words);
         self.flush()?;
         self.read()
@@ -139,12 +175,6 @@ impl Server {
     pub(crate) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         let reply = self.ask(words)?;
         self.success(words[0].escape_ascii(), reply)
-    }
-
-    /// Reads the reply to a request that was sent before, and fails if that is an error.
-    pub(crate) fn read_success(&mut self, command: &str) -> io::Result<Reply> {
-        let reply = self.read()?;
-        self.success(command, reply)
     }
 
     /// Changes the database. It sends nothing if that is the selected one, since a Redis Cluster refuses `SELECT`.
@@ -166,7 +196,8 @@ impl Server {
     pub(crate) fn info(&mut self) -> io::Result<Info> {
         let reply = self.call(&[b"INFO"])?;
         let info = Info::parse(&String::from_utf8_lossy(&text(&reply)));
-        if info.text("run_id").is_none() {
+        // Some managed services do not tell the run id.
+        if info.text("run_id").or(info.text("redis_version")).is_none() {
             return Err(self.fault("its INFO is not that of kevy, Redis or Valkey"));
         }
         Ok(info)
@@ -203,8 +234,30 @@ impl Server {
     }
 }
 
+/// Whether the server lacks the command. Managed services remove or forbid some, each in its own words.
 pub(crate) fn is_unknown_command(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with(b"ERR unknown command"))
+    const WORDS: [&str; 7] = [
+        "unknown command",
+        "unknown subcommand",
+        "not allowed",
+        "not supported",
+        "unsupported",
+        "disabled",
+        "permissions to run",
+    ];
+    matches!(reply, Reply::Error(text) if {
+        let text = String::from_utf8_lossy(text).to_lowercase();
+        WORDS.iter().any(|words| text.contains(words))
+    })
+}
+
+fn is_refused(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(b"NOAUTH") || text.starts_with(b"NOPERM"))
+}
+
+/// Whether a node of a Redis Cluster says that another one has the key.
+pub(crate) fn is_redirection(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK "))
 }
 
 pub(crate) fn text(reply: &Reply) -> Bytes {

@@ -1,12 +1,14 @@
 //! `kevy analyze` tells which keys take the memory of a running server (kevy, Redis or Valkey), and what compression would save.
 //!
-//! `survey` and `values` ask the server. The other modules are pure.
+//! `survey`, `overhead`, `sizing` and `values` ask the server. The other modules are pure.
 
 mod estimate;
+mod overhead;
 mod prefixes;
 mod report;
 mod savings;
 mod segments;
+mod sizing;
 mod survey;
 mod table;
 mod values;
@@ -26,7 +28,7 @@ const DETAILED_PREFIXES: usize = 500;
 pub(crate) struct Analyze {
     #[command(flatten)]
     server: Endpoint,
-    /// The ACL user, if the server wants a password. That is taken from `REDISCLI_AUTH`
+    /// The ACL user to log in as. The password is taken from `REDISCLI_AUTH`
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// About how many keys to measure. Rare patterns get some more

@@ -4,7 +4,9 @@
 
 use super::estimate::{Estimate, Stratum};
 use super::savings::Saving;
-use super::segments::{ANY, SEGMENT_BYTES, literal_text, pattern_text, split};
+use super::segments::{
+    ANY, SEGMENT_BYTES, is_binary, literal_text, pattern_text, printable, split,
+};
 use std::collections::BTreeMap;
 
 /// Once a node has this many children, further names in that place are taken for ids.
@@ -16,6 +18,8 @@ const MOST_NAMES: usize = 50;
 /// A name is remarkable if it has this share of its parent's bytes, or this many times the keys of the median name.
 const REMARKABLE_SHARE: f64 = 0.02;
 const REMARKABLE_FACTOR: f64 = 20.0;
+/// Beside many ids, the name of a single key that is this long is taken for an id that happens to have no digit.
+const ID_BYTES: usize = 10;
 
 /// The patterns of all databases.
 #[derive(Debug, Default)]
@@ -35,6 +39,8 @@ struct Node {
     children: BTreeMap<Vec<u8>, Pattern>,
     /// The unmasked segment, if all keys have the same. A name such as `s3` is then shown as it is.
     only: Option<Vec<u8>>,
+    /// The start of its first binary key.
+    example: Option<String>,
     keys: Stratum,
     saving: Saving,
 }
@@ -55,6 +61,8 @@ pub(super) struct Totals {
     pub(super) by_deadline: [Estimate; 2],
     pub(super) by_type: BTreeMap<String, Estimate>,
     pub(super) saving: Saving,
+    /// The start of a binary key.
+    pub(super) example: Option<String>,
 }
 
 impl Tree {
@@ -84,6 +92,9 @@ impl Tree {
                 break;
             }
         }
+        if nodes[at.0].example.is_none() && is_binary(key) {
+            nodes[at.0].example = Some(printable(&key[..key.len().min(SEGMENT_BYTES)]));
+        }
         at
     }
 
@@ -109,7 +120,10 @@ impl Tree {
         let node = &self.nodes[pattern.0];
         let mut group = Group {
             only: node.only.clone(),
-            totals: Totals::of(&node.keys, node.saving),
+            totals: Totals {
+                example: node.example.clone(),
+                ..Totals::of(&node.keys, node.saving)
+            },
             children: BTreeMap::new(),
         };
         for (segment, child) in &node.children {
@@ -166,18 +180,21 @@ impl Group {
         let most_bytes = self.totals.all.bytes * REMARKABLE_SHARE;
         let is_unremarkable =
             |of: &Self| of.totals.all.keys < most_keys && of.totals.all.bytes < most_bytes;
-        if self
+        let has_many_names = self
             .children
             .values()
             .filter(|of| is_unremarkable(of))
             .count()
-            > MOST_NAMES
-        {
-            let merged = self.children.extract_if(.., |_, of| is_unremarkable(of));
-            for (segment, child) in merged.collect::<Vec<_>>() {
-                let separator = segment.last().filter(|_| !child.children.is_empty());
-                self.adopt(any_before(separator.copied()), child);
-            }
+            > MOST_NAMES;
+        let ids = (self.children.iter()).filter(|(segment, _)| segment.first() == Some(&ANY));
+        let has_many_ids = ids.map(|(_, of)| of.totals.all.keys).sum::<f64>() > MOST_NAMES as f64;
+        let merged = self.children.extract_if(.., |segment, of| {
+            let is_like_id = has_many_ids && segment.len() >= ID_BYTES && of.totals.all.keys < 1.5;
+            is_unremarkable(of) && (has_many_names || is_like_id)
+        });
+        for (segment, child) in merged.collect::<Vec<_>>() {
+            let separator = segment.last().filter(|_| !child.children.is_empty());
+            self.adopt(any_before(separator.copied()), child);
         }
         if self.has_split_tokens() {
             let is_id = |segment: &[u8]| matches!(segment, [ANY | b'-' | b'_'] | [ANY, _]);
@@ -228,6 +245,7 @@ impl Totals {
             by_deadline: [false, true].map(|has| keys.estimate(|of| of.has_deadline == has)),
             by_type: names.map(|name| (name.clone(), of_type(name))).collect(),
             saving: saving.scaled(keys.scale()),
+            example: None,
         }
     }
 
@@ -240,6 +258,9 @@ impl Totals {
             self.by_type.entry(name.clone()).or_default().add(*estimate);
         }
         self.saving.add(other.saving);
+        if self.example.is_none() {
+            self.example.clone_from(&other.example);
+        }
     }
 }
 
@@ -298,6 +319,18 @@ mod tests {
             "v*:a 2",
         ];
         assert_eq!(leaves(&tree.groups()[&0], ""), expected);
+    }
+
+    #[test]
+    fn random_ids_without_a_digit_join_the_others() {
+        let rng = &mut Rng::from_seed(1);
+        let ids = (0..20_000).map(|_| word(rng, b"abcdefghijklmnopqrstuv0123456789", 20));
+        let names = ids.chain(["count".into()]);
+        let tree = tree(names.map(|id| (format!("session:{id}"), 10)));
+        assert_eq!(
+            leaves(&tree.groups()[&0], ""),
+            ["session:count 1", "session:* 20000"]
+        );
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub(super) struct Report {
     #[serde(flatten)]
     pub(super) size: Size,
     pub(super) measured_keys: u64,
+    /// What `used_memory_bytes` consists of, the largest part first.
+    pub(super) parts: Vec<Part>,
     pub(super) prefixes: Vec<Prefix>,
     pub(super) types: Vec<Row>,
     pub(super) databases: Vec<Row>,
@@ -35,6 +37,12 @@ pub(super) struct Size {
 }
 
 #[derive(Debug, Serialize)]
+pub(super) struct Part {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+}
+
+#[derive(Debug, Serialize)]
 pub(super) struct Row {
     pub(super) name: String,
     #[serde(flatten)]
@@ -46,6 +54,9 @@ pub(super) struct Prefix {
     pub(super) database: u32,
     /// `None` for the sum of the prefixes that are too small to be listed beside their siblings.
     pub(super) pattern: Option<String>,
+    /// One of its keys, if those are binary, so that the pattern says little.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) example: Option<String>,
     #[serde(flatten)]
     pub(super) size: Size,
     pub(super) keys_with_deadline: u64,
@@ -101,6 +112,7 @@ impl Report {
             tried_values,
         });
         Self {
+            parts: parts(findings.used_memory_bytes, size.bytes, findings.overhead),
             prefixes: prefixes.collect(),
             databases: rows(databases),
             deadlines: rows(deadlines.zip(totals.by_deadline)),
@@ -119,6 +131,23 @@ impl Report {
             compression,
         }
     }
+}
+
+/// Divides the used memory into the keys, the known overhead and the rest.
+fn parts(used_bytes: u64, key_bytes: u64, mut parts: Vec<Part>) -> Vec<Part> {
+    let part = |name: &str, bytes| Part {
+        name: name.into(),
+        bytes,
+    };
+    parts.push(part("keys", key_bytes));
+    let rest = used_bytes.saturating_sub(parts.iter().map(|part| part.bytes).sum());
+    parts.push(part(
+        "tables of keys and deadlines, buffers and the rest",
+        rest,
+    ));
+    parts.retain(|part| part.bytes > 0);
+    parts.sort_by_key(|part| Reverse(part.bytes));
+    parts
 }
 
 fn exactness(keys: u64, measured_keys: u64) -> String {
@@ -198,6 +227,7 @@ impl Prefix {
         Self {
             database,
             pattern,
+            example: totals.example.clone().filter(|_| children.is_empty()),
             size: totals.all.into(),
             keys_with_deadline: Size::from(totals.by_deadline[1]).keys,
             types: types.map(|row| row.name).collect(),

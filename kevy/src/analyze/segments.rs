@@ -29,8 +29,7 @@ pub(super) fn split(key: &[u8]) -> impl Iterator<Item = Segment<'_>> {
             end += if is_uuid(&key[end..]) { UUID.len() } else { 1 };
         }
         // A binary id contains separators by chance, so it extends to the end of the key.
-        let is_binary = !str::from_utf8(&key[..end]).is_ok_and(|of| !of.contains(char::is_control));
-        let is_last = is_binary || number == MOST_SEGMENTS;
+        let is_last = is_binary(&key[..end]) || number == MOST_SEGMENTS;
         let separator = key.get(end).copied().filter(|_| !is_last);
         rest = separator.map(|_| &key[end + 1..]);
         Some(Segment {
@@ -39,6 +38,10 @@ pub(super) fn split(key: &[u8]) -> impl Iterator<Item = Segment<'_>> {
             is_opaque: is_last || end > SEGMENT_BYTES,
         })
     })
+}
+
+pub(super) fn is_binary(bytes: &[u8]) -> bool {
+    !str::from_utf8(bytes).is_ok_and(|text| !text.contains(char::is_control))
 }
 
 fn is_uuid(text: &[u8]) -> bool {

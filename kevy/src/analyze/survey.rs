@@ -4,11 +4,11 @@
 
 use super::estimate::Class;
 use super::prefixes::{Pattern, Tree};
-use super::report::Key;
+use super::report::{Key, Part};
 use super::savings::{Candidate, Candidates};
 use super::segments::printable;
-use super::{Analyze, values};
-use crate::client::{Server, text};
+use super::{Analyze, overhead, sizing, values};
+use crate::client::{Server, is_redirection, is_unknown_command, text};
 use crate::endpoint::Endpoint;
 use crate::info::Info;
 use bytes::Bytes;
@@ -29,6 +29,7 @@ const NAME_BYTES: usize = 200;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 const ESTIMATES_COLLECTIONS: &str = "This server estimates the size of a large collection from 64 of its elements, which ± does not cover.";
+const LACKS_USAGE: &str = "This server refuses MEMORY USAGE, so the sizes are rough estimates from the length of each value and some of its elements.";
 const IS_ONE_NODE: &str =
     "This server is one node of a cluster, and the report covers only its own keys.";
 const WOULD_TOUCH: &str = "Compression was not tried, because this server refuses CLIENT NO-TOUCH and would count the reads as uses. \
@@ -41,6 +42,8 @@ pub(super) struct Findings {
     pub(super) server: String,
     pub(super) product: String,
     pub(super) used_memory_bytes: u64,
+    /// The memory that is in no key.
+    pub(super) overhead: Vec<Part>,
     pub(super) tree: Tree,
     pub(super) measured_keys: u64,
     /// The largest first.
@@ -52,6 +55,8 @@ pub(super) struct Findings {
 
 struct Survey {
     server: Server,
+    /// Whether the server has `MEMORY USAGE`.
+    has_usage: bool,
     /// The least probability with which a key is measured.
     rate: f64,
     rng: Rng,
@@ -73,11 +78,14 @@ struct Chosen {
 }
 
 pub(super) fn run(options: &Analyze) -> io::Result<Findings> {
-    let (server, info) = connect(options)?;
+    let (mut server, info) = connect(options)?;
+    let has_usage = !is_unknown_command(&server.ask(&[b"MEMORY", b"USAGE", b""])?);
+    let overhead = overhead::parts(&mut server, &info)?;
     let databases = info.rows("db");
     let expected_keys: f64 = databases.values().filter_map(|of| of.number("keys")).sum();
     let mut survey = Survey {
         server,
+        has_usage,
         rate: if options.all {
             1.0
         } else {
@@ -103,7 +111,8 @@ pub(super) fn run(options: &Analyze) -> io::Result<Findings> {
         .transpose()?;
     let is_kevy = info.text("kevy_version").is_some();
     let notes = [
-        (ESTIMATES_COLLECTIONS, !is_kevy),
+        (ESTIMATES_COLLECTIONS, !is_kevy && has_usage),
+        (LACKS_USAGE, !has_usage),
         (IS_ONE_NODE, !is_kevy && info.is_set("cluster_enabled")),
         (WOULD_TOUCH, !reads_values),
         (HAS_TOUCHED, reads_values && !server.has_no_touch),
@@ -114,6 +123,7 @@ pub(super) fn run(options: &Analyze) -> io::Result<Findings> {
         server: printable(server.to_string().as_bytes()),
         product: product(&info),
         used_memory_bytes: info.number("used_memory").unwrap_or(0.0) as u64,
+        overhead,
         tree,
         measured_keys: survey.measured_keys,
         largest_keys: largest.map(|Reverse(key)| key).collect(),
@@ -134,8 +144,7 @@ fn connect(options: &Analyze) -> io::Result<(Server, Info)> {
         return Ok((server, info));
     }
     if info.text("kevy_version").is_none() {
-        // A replica in a Redis Cluster would redirect each command.
-        server.call(&[b"READONLY"])?;
+        server.read_all_of_node()?;
         return Ok((server, info));
     }
     let client = text(&server.call(&[b"CLIENT", b"INFO"])?);
@@ -203,28 +212,58 @@ impl Survey {
     }
 
     fn measure(&mut self, database: u32, keys: Vec<Chosen>) -> io::Result<()> {
-        let server = &mut self.server;
         for Chosen { key, .. } in &keys {
-            server.send(&[b"TYPE", key]);
-            server.send(&[b"PTTL", key]);
-            server.send(&[b"MEMORY", b"USAGE", key, b"SAMPLES", SAMPLED_ELEMENTS]);
+            self.server.send(&[b"TYPE", key]);
+            self.server.send(&[b"PTTL", key]);
+            if self.has_usage {
+                (self.server).send(&[b"MEMORY", b"USAGE", key, b"SAMPLES", SAMPLED_ELEMENTS]);
+            }
         }
-        server.flush()?;
+        self.server.flush()?;
+        let mut found = Vec::new();
         for chosen in keys {
-            let type_name = printable(&text(&self.server.read_success("TYPE")?));
-            let left_ms = self.server.read_success("PTTL")?;
-            match (left_ms, self.server.read_success("MEMORY USAGE")?) {
-                (Reply::Integer(left_ms @ -1..), Reply::Integer(bytes)) if type_name != "none" => {
+            let type_name = printable(&text(&self.read("TYPE")?));
+            let left_ms = self.read("PTTL")?;
+            let usage = self
+                .has_usage
+                .then(|| self.read("MEMORY USAGE"))
+                .transpose()?;
+            match (left_ms, usage.unwrap_or(Reply::Integer(0))) {
+                (Reply::Integer(left_ms @ -1..), Reply::Integer(bytes))
+                    if !matches!(&*type_name, "" | "none") =>
+                {
                     let class = Class {
                         type_name,
                         has_deadline: left_ms >= 0,
                     };
-                    self.record(database, &chosen, class, bytes.unsigned_abs());
+                    found.push((chosen, class, bytes.unsigned_abs()));
                 }
                 _ => self.tree.keys(chosen.pattern).discount(),
             }
         }
+        if !self.has_usage {
+            let keys: Vec<_> = found
+                .iter()
+                .map(|(chosen, class, _)| (&chosen.key[..], &*class.type_name))
+                .collect();
+            let sizes = sizing::estimate(&mut self.server, &keys)?;
+            found
+                .iter_mut()
+                .zip(sizes)
+                .for_each(|(key, bytes)| key.2 = bytes);
+        }
+        for (chosen, class, bytes) in found {
+            self.record(database, &chosen, class, bytes);
+        }
         Ok(())
+    }
+
+    /// Reads a reply. It is null for a key that has moved to another node of a cluster.
+    fn read(&mut self, command: &str) -> io::Result<Reply> {
+        match self.server.read()? {
+            reply if is_redirection(&reply) => Ok(Reply::Null),
+            reply => self.server.success(command, reply),
+        }
     }
 
     fn record(&mut self, database: u32, chosen: &Chosen, class: Class, bytes: u64) {

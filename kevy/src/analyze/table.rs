@@ -15,7 +15,7 @@ pub(super) fn render(report: &Report) -> String {
         with_margin(report.size.bytes, report.size.margin_bytes),
     );
     if report.size.keys == 0 {
-        return text;
+        return text + &parts(report);
     }
     if let Some(compression) = &report.compression {
         let _ = writeln!(
@@ -39,6 +39,7 @@ pub(super) fn render(report: &Report) -> String {
         text += &aligned(&lines.collect::<Vec<_>>());
     }
     text += &largest_keys(report);
+    text += &parts(report);
     text + "\n" + &report.notes.join("\n") + "\n"
 }
 
@@ -66,16 +67,36 @@ fn add_prefixes(lines: &mut Vec<Vec<String>>, report: &Report, prefixes: &[Prefi
         };
         let more = if prefix.types.len() > 1 { "+" } else { "" };
         let saving = prefix.saving_bytes.filter(|_| report.compression.is_some());
+        let example = prefix
+            .example
+            .as_ref()
+            .map(|key| format!("  (such as {key})"));
         let own = vec![
             percent(prefix.keys_with_deadline, prefix.size.keys),
             saving.map_or("-".into(), bytes),
             prefix.types.first().cloned().unwrap_or_default() + more,
             prefix.database.to_string(),
-            "  ".repeat(depth) + name,
+            "  ".repeat(depth) + name + &example.unwrap_or_default(),
         ];
         lines.push([cells(prefix.size, report), own].concat());
         add_prefixes(lines, report, &prefix.children, depth + 1);
     }
+}
+
+fn parts(report: &Report) -> String {
+    let mut lines = vec![
+        ["memory", "share", "part of the used memory"]
+            .map(String::from)
+            .to_vec(),
+    ];
+    lines.extend(report.parts.iter().map(|part| {
+        vec![
+            bytes(part.bytes),
+            percent(part.bytes, report.used_memory_bytes),
+            part.name.clone(),
+        ]
+    }));
+    aligned(&lines)
 }
 
 fn largest_keys(report: &Report) -> String {

@@ -2,7 +2,7 @@
 
 use super::prefixes::Tree;
 use super::savings::{Candidate, Candidates, MOST_BYTES, saved_bytes};
-use crate::client::{Server, is_unknown_command, items, page, text};
+use crate::client::{Server, is_redirection, is_unknown_command, items, page, text};
 use bytes::Bytes;
 use kevy_engine::value::{OUTGROWN_BYTES, OUTGROWN_ELEMENTS};
 use kevy_node::compression::{Kind, LONGEST_BYTES, SHORTEST_BYTES};
@@ -96,11 +96,11 @@ fn read_values(server: &mut Server, keys: &[Candidate]) -> io::Result<Vec<Option
     Ok(values)
 }
 
-/// Reads a reply. It is null if the key has changed its type, or the server has no deadlines for fields.
-fn read(server: &mut Server) -> io::Result<Reply> {
+/// Reads a reply. It is null if the key has changed its type or its node, or the server lacks the command.
+pub(super) fn read(server: &mut Server) -> io::Result<Reply> {
     let reply = server.read()?;
     let is_wrong_type = matches!(&reply, Reply::Error(text) if text.starts_with(b"WRONGTYPE"));
-    if is_wrong_type || is_unknown_command(&reply) {
+    if is_wrong_type || is_redirection(&reply) || is_unknown_command(&reply) {
         return Ok(Reply::Null);
     }
     server.success("reading a value to try compression", reply)

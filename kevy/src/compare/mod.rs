@@ -85,8 +85,11 @@ impl Compare {
 
     fn compare(&self) -> io::Result<ExitCode> {
         let open = |endpoint| Server::open(endpoint, self.user.as_deref());
+        let first = open(&self.first)?;
+        // The user may exist only on the first server.
+        let second = Server::open(&self.second, None).or_else(|_| open(&self.second))?;
         let mut comparison = Comparison {
-            servers: [open(&self.first)?, open(&self.second)?],
+            servers: [first, second],
             wait: Duration::from_millis(self.wait.into()),
             database: 0,
             suspects: Vec::new(),
@@ -118,6 +121,9 @@ impl Comparison {
                 .is_some_and(|id| !run_ids.insert(id.to_owned()))
             {
                 return Err(io::Error::other("both addresses lead to the same server"));
+            }
+            if info.is_set("cluster_enabled") && info.text("kevy_version").is_none() {
+                server.read_all_of_node()?;
             }
             for (database, row) in info.rows("db") {
                 self.expected_keys += row.number("keys").unwrap_or(0.0) as u64;
