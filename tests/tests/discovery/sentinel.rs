@@ -162,7 +162,7 @@ fn a_failover_is_published_and_the_old_primary_closes_its_connections() {
         Reply::Null
     );
     let flags = client.run("SENTINEL MASTER mymaster").at("flags").text();
-    assert_eq!(flags, "s_down,o_down,master,disconnected");
+    assert_eq!(flags, "s_down,master");
     assert!(
         client
             .run("SENTINEL FAILOVER mymaster")
@@ -255,4 +255,36 @@ fn a_server_without_peers_says_what_is_missing() {
             .error()
             .starts_with("ERR SENTINEL needs [cluster] peers")
     );
+}
+
+#[test]
+fn a_killed_primary_is_flagged_as_disconnected_before_it_counts_as_down() {
+    let (mut members, old) = start("");
+    let follower = others(old)[0];
+    let flags = |members: &Members| {
+        members
+            .connect(follower)
+            .run("SENTINEL MASTER mymaster")
+            .at("flags")
+            .text()
+    };
+    members.await_reply(follower, "SENTINEL MASTER mymaster", |reply| {
+        reply.at("flags").text() == "master"
+    });
+    let mut listener = connect(members.sentinel_port(follower));
+    listener.run("PSUBSCRIBE *");
+    // Without a second follower there is no election, so the flags stay until the primary counts as down.
+    members.signal(others(old)[1], Signal::STOP);
+    members.kill(old);
+    let changed =
+        kevy_tests::process::poll(|| Some(flags(&members)).filter(|flags| flags != "master"));
+    assert!(changed.unwrap().contains("master,disconnected"));
+
+    members.signal(others(old)[1], Signal::CONT);
+    let channels = std::iter::repeat_with(|| listener.read().unwrap().items()[2].text());
+    let before_switch: Vec<_> = channels
+        .take_while(|channel| channel != "+switch-master")
+        .collect();
+    let last = ["+new-epoch", "+promoted-slave", "+failover-end"].map(String::from);
+    assert!(before_switch.ends_with(&last), "{before_switch:?}");
 }

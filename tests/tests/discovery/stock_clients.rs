@@ -111,6 +111,7 @@ fn start_writers(members: &Members, files: &TempDir) -> Vec<(&'static str, Write
         "ioredis-sentinel",
         "ioredis-cluster",
         "node-redis-sentinel",
+        "node-redis5-sentinel",
         "node-redis-cluster",
         "phpredis-sentinel",
         "phpredis-cluster",

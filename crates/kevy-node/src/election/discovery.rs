@@ -64,6 +64,11 @@ impl Elector {
             epoch: self.epoch().0,
             primary: primary.filter(|index| writes || *index != membership.own_index()),
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
+            connected: (membership
+                .others()
+                .filter(|at| self.heartbeats.is_open(*at)))
+            .map(|at| 1 << at)
+            .sum(),
             embedded: 0,
             is_ready: false,
             is_handing_over: self.handover.is_some() || self.domain().duty() == Duty::Open,

@@ -29,45 +29,96 @@ impl Change {
         self.has_new_primary() && self.after.last_primary == Some(self.after.own)
     }
 
-    /// The channels and messages that Redis Sentinel would publish for this change.
-    pub(crate) fn events(&self, service: &str) -> Vec<(&'static str, String)> {
-        let (old, new) = (self.before.master(), self.after.master());
-        let instance = |member: &MemberView, master: &MemberView| {
-            let (host, port) = (&member.host, member.port);
-            if member.id == master.id {
-                format!("master {service} {host} {port}")
-            } else {
-                let master = format!("{service} {} {}", master.host, master.port);
-                format!("slave {} {host} {port} @ {master}", member.address())
-            }
-        };
-        let pairs = self.before.members.iter().zip(&self.after.members);
+    /// The channels and messages that Redis Sentinel would publish for this change, in its order.
+    pub(crate) fn events(&self, service: &str) -> Vec<Event> {
+        let (before, after) = (&*self.before, &*self.after);
+        let (old, new) = (before.master(), after.master());
+        let mut events = self.changes_of_health(service);
+        let is_down =
+            |view: &GroupView| view.primary.is_none() && !view.master().is_up && view.has_quorum();
+        let master = instance(service, old, old);
+        if is_down(after) && !is_down(before) {
+            events.push((
+                "+odown",
+                format!("{master} #quorum {}/{}", after.up(), after.quorum()),
+            ));
+        } else if is_down(before) && !is_down(after) && !self.has_new_primary() {
+            events.push(("-odown", master.clone()));
+        }
+        if after.is_failing_over() && !before.is_failing_over() && !self.has_new_primary() {
+            events.push(("+try-failover", master.clone()));
+        }
+        if !self.has_new_primary() {
+            return events;
+        }
+        if before.last_primary.is_some() {
+            let addresses = format!(
+                "{service} {} {} {} {}",
+                old.host, old.port, new.host, new.port
+            );
+            events.extend([
+                ("+new-epoch", after.epoch.to_string()),
+                ("+promoted-slave", instance(service, new, old)),
+                ("+failover-end", master),
+                ("+switch-master", addresses),
+            ]);
+        }
+        events.extend(
+            after
+                .replicas()
+                .map(|replica| ("+slave", instance(service, replica, new))),
+        );
+        let failed = after
+            .replicas()
+            .filter(|replica| replica.id == old.id && !replica.is_up);
+        events.extend(failed.map(|replica| ("+sdown", instance(service, replica, new))));
+        events
+    }
+
+    /// `+sdown` and `-sdown`. Each member is a Sentinel too.
+    fn changes_of_health(&self, service: &str) -> Vec<Event> {
+        let (master, mut events) = (self.before.master(), Vec::new());
+        let channel = |is_healthy| if is_healthy { "-sdown" } else { "+sdown" };
         let is_offered =
-            |member: &MemberView| member.is_ready || (member.is_up && member.id == old.id);
-        let changed =
-            pairs.filter(|(was, is)| is_offered(was) != is_offered(is) && !is.is_embedded);
-        let mut events: Vec<_> = changed
-            .map(|(_, member)| {
-                (
-                    if is_offered(member) {
-                        "-sdown"
-                    } else {
-                        "+sdown"
-                    },
-                    instance(member, old),
-                )
-            })
-            .collect();
-        if self.has_new_primary() {
-            if self.before.last_primary.is_some() {
-                let (from, to) = ((&old.host, old.port), (&new.host, new.port));
-                let text = format!("{service} {} {} {} {}", from.0, from.1, to.0, to.1);
-                events.push(("+switch-master", text));
+            |member: &MemberView| member.is_ready || (member.is_up && member.id == master.id);
+        for (was, is) in self
+            .before
+            .members
+            .iter()
+            .zip(&self.after.members)
+            .filter(|(_, is)| !is.is_embedded)
+        {
+            if is_offered(was) != is_offered(is) {
+                events.push((channel(is_offered(is)), instance(service, is, master)));
             }
-            let replicas = self.after.replicas();
-            events.extend(replicas.map(|replica| ("+slave", instance(replica, new))));
+            if was.is_up != is.is_up {
+                let (id, port) = (is.run_id(), is.sentinel_port.unwrap_or(is.port));
+                let text = format!(
+                    "sentinel {id} {} {port} @ {service} {} {}",
+                    is.host, master.host, master.port
+                );
+                events.push((channel(is.is_up), text));
+            }
         }
         events
+    }
+}
+
+/// A channel and a message.
+type Event = (&'static str, String);
+
+/// How Sentinel's events name a server.
+fn instance(service: &str, member: &MemberView, master: &MemberView) -> String {
+    let (host, port) = (&member.host, member.port);
+    if member.id == master.id {
+        format!("master {service} {host} {port}")
+    } else {
+        format!(
+            "slave {} {host} {port} @ {service} {} {}",
+            member.address(),
+            master.host,
+            master.port
+        )
     }
 }
 
@@ -99,13 +150,24 @@ mod tests {
         let group = group();
         group.update(&status(Some(2), 0b111), &[], START);
         let lost = group.update(&status(None, 0b011), &[], START);
-        assert_eq!(lost.events("m"), [("+sdown", "master m h3 6".into())]);
+        let sentinel = format!("sentinel {} h3 6 @ m h3 6", group.view().master().run_id());
+        let expected = [
+            ("+sdown", "master m h3 6".into()),
+            ("+sdown", sentinel),
+            ("+odown", "master m h3 6 #quorum 2/2".into()),
+            ("+try-failover", "master m h3 6".into()),
+        ];
+        assert_eq!(lost.events("m"), expected);
         assert_eq!(group.view().master().port, 6);
         let elected = group.update(&status(Some(1), 0b011), &[], START);
         let expected = [
+            ("+new-epoch", "0".into()),
+            ("+promoted-slave", "slave [::1]:4 ::1 4 @ m h3 6".into()),
+            ("+failover-end", "master m h3 6".into()),
             ("+switch-master", "m h3 6 ::1 4".into()),
             ("+slave", "slave h1:2 h1 2 @ m ::1 4".into()),
             ("+slave", "slave h3:6 h3 6 @ m ::1 4".into()),
+            ("+sdown", "slave h3:6 h3 6 @ m ::1 4".into()),
         ];
         assert_eq!(elected.events("m"), expected);
         assert!(!lost.is_deposition() && !elected.is_deposition());

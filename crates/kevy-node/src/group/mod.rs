@@ -58,6 +58,8 @@ pub(crate) struct Status {
     pub(crate) primary: Option<usize>,
     /// A bit for each member that is up.
     pub(crate) up: u32,
+    /// A bit for each member to which a connection is open. It closes as soon as that member's process ends.
+    pub(crate) connected: u32,
     /// A bit for each member that is known to be an embedded store, which has no clients.
     pub(crate) embedded: u32,
     /// A bit for each member that has been removed in this run.
@@ -80,6 +82,7 @@ pub(crate) struct MemberView {
     pub(crate) port: u16,
     pub(crate) sentinel_port: Option<u16>,
     pub(crate) is_up: bool,
+    pub(crate) is_connected: bool,
     /// The member is up, and says that it is ready for clients.
     pub(crate) is_ready: bool,
     pub(crate) is_embedded: bool,
@@ -99,6 +102,11 @@ impl MemberView {
         } else {
             format!("{}:{}", self.host, self.port)
         }
+    }
+
+    /// A run id of 40 hex digits. It depends only on the member's name, so all members report the same id for it.
+    pub(crate) fn run_id(&self) -> String {
+        String::from_utf8_lossy(&kevy_lua::sha1_digits(self.id.as_bytes())).into_owned()
     }
 
     pub(crate) fn shard_port(&self, shard: ShardId) -> u16 {
@@ -147,6 +155,22 @@ impl GroupView {
     /// Whether [`GroupView::master`] is about to be replaced, so that a client which was sent there would find a replica.
     pub(crate) fn awaits_successor(&self, now: Instant) -> bool {
         self.awaits_successor_until.is_some_and(|until| now < until)
+    }
+
+    /// Whether [`GroupView::master`] is being replaced, after a failure or on request.
+    pub(crate) fn is_failing_over(&self) -> bool {
+        self.awaits_successor_until.is_some()
+            || (self.primary.is_none() && self.last_primary.is_some() && self.has_quorum())
+    }
+
+    /// How many members are up.
+    pub(crate) fn up(&self) -> usize {
+        self.members.iter().filter(|member| member.is_up).count()
+    }
+
+    /// Whether enough members are up to elect a primary.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.up() >= self.quorum()
     }
 
     /// The master to name in replies, which always need one. As in Redis, a failed one stays until
@@ -262,6 +286,7 @@ impl Group {
                 port: member.client_port,
                 sentinel_port: told.and_then(|told| told.sentinel_port),
                 is_up,
+                is_connected: is_own || status.connected & (1 << index) != 0,
                 is_ready,
                 is_embedded: status.embedded & (1 << index) != 0,
                 is_removed: status.removed & (1 << index) != 0,

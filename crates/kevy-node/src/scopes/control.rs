@@ -251,6 +251,7 @@ fn group_status(member: &Member, membership: &Membership, now: Instant) -> Statu
     for index in membership.others() {
         let is_server = member.is_server(&membership.members()[index].id);
         status.up |= u32::from(is_server.is_some()) << index;
+        status.connected |= u32::from(member.is_connected(index)) << index;
         let is_removed = member.is_removed(&membership.members()[index].id);
         status.removed |= u32::from(is_removed) << index;
         status.embedded |= u32::from(is_server == Some(false)) << index;

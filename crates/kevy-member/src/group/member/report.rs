@@ -82,6 +82,11 @@ impl Member {
         Some(self.unscoped().handover.as_ref()?.status(self.cx.now).phase)
     }
 
+    /// Whether the connection to the member at `index` is open. It closes as soon as that member's process ends.
+    pub fn is_connected(&self, index: usize) -> bool {
+        self.heartbeats.is_open(index)
+    }
+
     /// Whether member `id` is a server rather than an embedded store. `None` without a recent heartbeat from it.
     pub fn is_server(&self, id: &NodeId) -> Option<bool> {
         self.cx.status_by_id(self.unscoped().index, id)?;

@@ -7,7 +7,6 @@ use crate::exec::control::ControlRequest;
 use crate::group::{FAILOVER_TIMEOUT, Group, GroupView, MemberView};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_lua::sha1_digits;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::sync::Arc;
@@ -134,19 +133,25 @@ impl Shard {
             ("name", name),
             ("ip", of.host.clone()),
             ("port", port.to_string()),
-            ("runid", run_id(of)),
+            ("runid", of.run_id()),
             ("flags", flags),
             ("down-after-milliseconds", self.down_after_millis()),
         ]
     }
 
     fn master_fields(&self, view: &GroupView) -> Fields {
-        let flags = match view.primary() {
-            Some(_) => "master",
-            None => "s_down,o_down,master,disconnected",
-        };
         let (name, master) = (self.service_name().into(), view.master());
-        let mut fields = self.instance_fields(name, master, master.port, flags.into());
+        let is_requested = view.awaits_successor(self.env.now().monotonic);
+        let is_down = view.primary().is_none() && !is_requested;
+        let flags = joined([
+            ("s_down", is_down),
+            ("o_down", is_down && view.has_quorum()),
+            ("master", true),
+            ("disconnected", !master.is_connected),
+            ("failover_in_progress", view.is_failing_over()),
+            ("force_failover", is_requested),
+        ]);
+        let mut fields = self.instance_fields(name, master, master.port, flags);
         fields.extend([
             ("role-reported", "master".into()),
             ("config-epoch", view.epoch().to_string()),
@@ -166,7 +171,11 @@ impl Shard {
         let line = format!(
             "name={},status={},address={},slaves={},sentinels={}",
             self.service_name(),
-            view.primary().map_or("odown", |_| "ok"),
+            match view.primary() {
+                Some(_) => "ok",
+                None if view.has_quorum() => "odown",
+                None => "sdown",
+            },
             view.master().address(),
             view.replicas().count(),
             others(&view).count() + 1
@@ -181,19 +190,19 @@ fn others(view: &GroupView) -> impl Iterator<Item = &MemberView> {
     members.filter(|member| member.id != view.own().id && !member.is_embedded && !member.is_removed)
 }
 
-/// A run id of 40 hex digits. It depends only on the member's name, so all members report the same id for it.
-fn run_id(member: &MemberView) -> String {
-    String::from_utf8_lossy(&sha1_digits(member.id.as_bytes())).into_owned()
+fn flags(role: &str, member: &MemberView) -> String {
+    let is_down = !member.is_up || (role == "slave" && !member.is_ready);
+    joined([
+        ("s_down", is_down),
+        (role, true),
+        ("disconnected", !member.is_connected),
+    ])
 }
 
-fn flags(role: &str, member: &MemberView) -> String {
-    if !member.is_up {
-        format!("s_down,{role},disconnected")
-    } else if role == "slave" && !member.is_ready {
-        format!("s_down,{role}")
-    } else {
-        role.into()
-    }
+/// The flags that are set, which are given in Sentinel's order.
+fn joined<const N: usize>(flags: [(&str, bool); N]) -> String {
+    let set = flags.iter().filter(|(_, is_set)| *is_set);
+    set.map(|(flag, _)| *flag).collect::<Vec<_>>().join(",")
 }
 
 fn write_fields(reply: &mut Encoder<'_>, fields: &Fields) {
@@ -284,7 +293,8 @@ fn replicas(
             member.port,
             flags("slave", member),
         );
-        let is_linked = member.is_ready && view.primary().is_some();
+        let is_linked =
+            member.is_ready && view.primary().is_some_and(|primary| primary.is_connected);
         fields.extend([
             ("role-reported", "slave".into()),
             (
@@ -311,7 +321,7 @@ fn sentinels(
         // A client of the Sentinel port is given Sentinel ports, and any other client main ports.
         let port = member.sentinel_port.filter(|_| session.is_sentinel);
         shard.instance_fields(
-            run_id(member),
+            member.run_id(),
             member,
             port.unwrap_or(member.port),
             flags("sentinel", member),
@@ -322,7 +332,7 @@ fn sentinels(
 }
 
 fn my_id(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    let id = run_id(shard.group_view()?.own());
+    let id = shard.group_view()?.own().run_id();
     Encoder::new(reply, session.client.version).bulk(id.as_bytes());
     Ok(Outcome::Replied)
 }
@@ -334,8 +344,8 @@ fn check_quorum(
     reply: &mut BytesMut,
 ) -> Answered {
     let view = shard.named_group(args)?;
-    let up = view.members().iter().filter(|member| member.is_up).count();
-    if up < view.quorum() {
+    let up = view.up();
+    if !view.has_quorum() {
         let text = format!(
             "NOQUORUM {up} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"
         );
