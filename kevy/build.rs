@@ -5,7 +5,7 @@ use std::process::Command;
 
 fn main() {
     compile_mimalloc();
-    check_headers_for_liburing();
+    amend_liburing();
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = std::env::var("SOURCE_COMMIT")
         .ok()
@@ -37,10 +37,14 @@ fn compile_mimalloc() {
     build.warnings(false).compile("mimalloc_internals");
 }
 
-fn check_headers_for_liburing() {
-    const SOURCE: &str = "src/glommio_host/liburing_check.c";
+/// The linker reads this library before glommio's, which has the only call of its function, so it is told to keep all of it.
+fn amend_liburing() {
+    const SOURCE: &str = "src/glommio_host/liburing.c";
     println!("cargo::rerun-if-changed={SOURCE}");
-    cc::Build::new().file(SOURCE).expand();
+    println!("cargo::rustc-link-arg=-Wl,--wrap=io_uring_get_probe");
+    let mut build = cc::Build::new();
+    build.file(SOURCE).link_lib_modifier("+whole-archive");
+    build.compile("liburing_amendments");
 }
 
 /// The commit that `cargo package` has recorded in the archive.
