@@ -17,6 +17,7 @@ use crate::reset::Reset;
 use crate::top::{Status, Top};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
+use kevy_config::redis::{INCLUDE, STANDARD_INPUT};
 use kevy_config::{ConfigFile, Configuration, Fault, Inputs, Origin, text};
 use kevy_engine::glob;
 use std::ffi::OsString;
@@ -61,9 +62,12 @@ pub(crate) enum Task {
 #[derive(Debug, Parser)]
 #[command(name = "kevy", version = VERSION, after_help = AFTER_HELP)]
 struct CommandLine {
-    /// A kevy.toml or a redis.conf; if absent `KEVY_CONFIG`, else kevy.toml if there is one
+    /// A kevy.toml or a redis.conf, or - for standard input; if absent `KEVY_CONFIG`, else kevy.toml if there is one
     #[arg(value_name = "FILE", conflicts_with = "config")]
     file: Option<PathBuf>,
+    /// A - after the file adds the directives on standard input
+    #[arg(value_name = "-", value_parser = [STANDARD_INPUT], hide = true)]
+    more: Option<String>,
     /// The same as FILE
     #[arg(long, value_name = "PATH")]
     config: Option<PathBuf>,
@@ -172,7 +176,10 @@ const CONFIG_MAX_BYTES: u64 = 1 << 20;
 pub(crate) fn task() -> Task {
     let words: Vec<_> = std::env::args_os().collect();
     passwords::hide(&words);
-    let line = parse(words).unwrap_or_else(|error| error.exit());
+    let mut line = parse(words).unwrap_or_else(|error| error.exit());
+    if let Some(path) = line.more {
+        line.directives.0.insert(0, (INCLUDE, path));
+    }
     let file = line.file.or(line.config);
     let is_plain = file.is_none() && line.directives.0.is_empty();
     let checked = match line.command {
@@ -263,6 +270,7 @@ fn effective_settings(
     };
     let path = file
         .as_ref()
+        .filter(|file| file.name != STANDARD_INPUT)
         .and_then(|file| std::path::absolute(&file.name).ok());
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
     let inputs = Inputs {
@@ -343,8 +351,13 @@ fn included_files(pattern: &str) -> Result<Vec<ConfigFile>, String> {
 fn read(path: &Path, origin: Origin) -> Result<ConfigFile, Fault> {
     let name = path.display().to_string();
     let mut bytes = Vec::new();
-    let size =
-        File::open(path).and_then(|file| file.take(CONFIG_MAX_BYTES + 1).read_to_end(&mut bytes));
+    let mut read_from =
+        |source: &mut dyn Read| source.take(CONFIG_MAX_BYTES + 1).read_to_end(&mut bytes);
+    let size = if name == STANDARD_INPUT {
+        read_from(&mut io::stdin())
+    } else {
+        File::open(path).and_then(|mut file| read_from(&mut file))
+    };
     match size {
         Ok(size) if size as u64 <= CONFIG_MAX_BYTES => Ok(ConfigFile {
             name,
@@ -394,9 +407,9 @@ mod tests {
         assert_eq!(
             flags(&["--threads", "10", "--accept-shards=3", "--port", "x"]),
             pairs(&[
-                ("--port", "x"),
                 ("--threads", "10"),
-                ("--accept-shards", "3")
+                ("--accept-shards", "3"),
+                ("--port", "x")
             ])
         );
         assert_eq!(flags(&["--timeout", "-1"]), pairs(&[("--timeout", "-1")]));
@@ -406,7 +419,7 @@ mod tests {
     fn boolean_flags_need_no_value() {
         assert_eq!(
             flags(&["--cluster", "--no-aof", "--hz", "20"]),
-            pairs(&[("--hz", "20"), ("--cluster", "true"), ("--no-aof", "false")])
+            pairs(&[("--cluster", "true"), ("--no-aof", "false"), ("--hz", "20")])
         );
         assert_eq!(
             flags(&["--cluster=false"]),
@@ -417,8 +430,51 @@ mod tests {
     #[test]
     fn several_addresses_may_be_bound() {
         let expected = pairs(&[("--bind", "127.0.0.1 ::1")]);
-        assert_eq!(flags(&["--bind", "127.0.0.1", "--bind", "::1"]), expected);
+        assert_eq!(flags(&["--bind", "127.0.0.1", "::1"]), expected);
         assert_eq!(flags(&["--bind", "127.0.0.1 ::1"]), expected);
+    }
+
+    fn shown(line: &str, name: &str) -> String {
+        let inputs = Inputs {
+            flags: flags(&line.split('|').collect::<Vec<_>>()),
+            ..Inputs::default()
+        };
+        let settings = Configuration::resolve(&inputs, 1, &included_files)
+            .unwrap()
+            .settings;
+        let (_, value) = settings
+            .config_get(&[name.as_bytes()], glob::matches)
+            .remove(0);
+        String::from_utf8(value).unwrap()
+    }
+
+    #[test]
+    fn repeated_flags_and_quoted_values_mean_what_they_mean_in_redis() {
+        for (line, name, expected) in [
+            ("--maxmemory|1kb|--maxmemory|2kb", "maxmemory", "2048"),
+            ("--bind|0.0.0.0|--bind|127.0.0.1", "bind", "127.0.0.1"),
+            ("--no-aof|--appendonly|yes", "appendonly", "yes"),
+            ("--appendonly|yes|--no-aof", "appendonly", "no"),
+            (
+                "--slave-priority|1|--replica-priority|2",
+                "slave-priority",
+                "2",
+            ),
+            (
+                "--replica-priority|2|--slave-priority|1",
+                "slave-priority",
+                "1",
+            ),
+            (
+                "--save|9|9|--save|\"\"|--save|60 1|--save|5|100",
+                "save",
+                "60 1 5 100",
+            ),
+            ("--save|9|9|--save|''", "save", ""),
+            ("--io-threads|2|--io-threads|4", "io-threads", "4"),
+        ] {
+            assert_eq!(shown(line, name), expected, "{line}");
+        }
     }
 
     #[test]
@@ -433,9 +489,12 @@ mod tests {
                     --replicaof h 1 --tls-cert-file x check-config";
         let line = parsed(&line.split(' ').collect::<Vec<_>>()).unwrap();
         let expected = pairs(&[
+            ("save", "9 9"),
+            ("save", ""),
+            ("save", "60 1"),
+            ("save", "5 100"),
             ("--bind", "127.0.0.1 -::1"),
             ("appendonly", "yes"),
-            ("save", "60 1 5 100"),
             ("replicaof", "h 1"),
             ("tls-*", "x"),
         ]);
@@ -454,10 +513,8 @@ mod tests {
             &["check"],
             &["check", "a", "b"],
             &["--port"],
-            &["--port", "1", "--port", "2"],
             &["x", "y"],
             &["x", "--config", "y"],
-            &["--no-aof", "--appendonly", "yes"],
             &["--no-aof=1"],
         ] {
             let error = parsed(arguments).expect_err("no such flag");

@@ -1,6 +1,7 @@
 //! Starts the server's shards, each on its own thread, and runs them until shutdown.
 
 mod launch;
+mod preparation;
 
 use crate::glommio_host::adaptation;
 use crate::glommio_host::clock::HostClock;
@@ -11,11 +12,11 @@ use crate::glommio_host::network::DOORBELL;
 use crate::glommio_host::probe;
 use crate::glommio_host::runtime::{Running, Runtime};
 use crate::history::Archiver;
-use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
 use crate::startup::container::Container;
 use crate::startup::cores::Plan;
+use crate::startup::daemon::Daemon;
 use crate::startup::ports::{self, ListenersByShard};
 use crate::startup::server_directory::ServerDirectory;
 use crate::startup::service_manager::{State, notify};
@@ -23,7 +24,6 @@ use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
 use kevy_config::{Configuration, Settings};
 use kevy_log::fs::FileDisk;
-use kevy_log::{JournalConfig, Opener, open_directory};
 use kevy_node::election::{MemberConfig, read_ballot};
 use kevy_node::healing::{DataSource, set_damaged_files_aside};
 use kevy_node::host::{Clock, ConnectionKind, Entropy};
@@ -32,6 +32,7 @@ use kevy_node::switching::{prepare_restart, resume_removed_scopes};
 use kevy_node::{GroupMemory, Message, Process, Restart};
 use launch::launches;
 use mio::{Poll, Waker};
+use preparation::{Preparation, StartData};
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -44,18 +45,22 @@ use std::sync::mpsc::{Receiver, channel};
 /// `config_file` is the file that `CONFIG REWRITE` replaces.
 pub(crate) fn run(configuration: Configuration, config_file: Option<PathBuf>) -> ExitCode {
     let settings = configuration.settings;
-    logging::start(settings.server.loglevel, settings.server.logformat);
+    let logged = logging::start_for(&settings);
     abort_on_panic();
     for warning in &configuration.warnings {
         tracing::warn!("{warning}");
     }
-    match serve(settings, describe_process(config_file)) {
+    let daemon = logged.and_then(|()| Daemon::start(&settings));
+    match daemon.and_then(|daemon| serve(settings, describe_process(config_file), daemon)) {
         Ok(()) => {
             tracing::info!("Shutdown complete");
             ExitCode::SUCCESS
         }
         Err(error) => {
             tracing::error!("{error}");
+            if logging::has_file() {
+                _ = io::Write::write_fmt(&mut io::stderr(), format_args!("kevy: {error}\n"));
+            }
             ExitCode::FAILURE
         }
     }
@@ -66,11 +71,14 @@ fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
+        if logging::has_file() {
+            tracing::error!("{panic}");
+        }
         std::process::abort();
     }));
 }
 
-fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
+fn serve(mut settings: Settings, process: Process, daemon: Daemon) -> Result<(), StartError> {
     signals::start().map_err(StartError::while_doing("listen for signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
@@ -82,6 +90,7 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
         board: settings.metrics.listen.map(metrics::serve).transpose()?,
         directory: Arc::new(directory),
         process,
+        daemon,
         reclaimer,
         container: Container::detect(),
         runtime: Runtime::choose(),
@@ -149,13 +158,17 @@ struct Common {
     runtime: Runtime,
     directory: Arc<ServerDirectory>,
     process: Process,
+    daemon: Daemon,
     reclaimer: BackgroundReclaimer,
     container: Container,
     board: Option<Board>,
 }
 
 /// Binds the ports, opens the data directory and runs the shards until they stop. Returns their restart request, if any.
-fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restart>, StartError> {
+fn open_and_run(
+    mut settings: Settings,
+    common: &mut Common,
+) -> Result<Option<Restart>, StartError> {
     if let Some(board) = &common.board {
         board.reset(settings.server.threads);
     }
@@ -163,44 +176,17 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     common.container.fit_maxmemory(&mut settings);
     let available = ports::without_missing(&settings, &settings.server.optional_addresses);
     let (listeners, role) = ports::bind_for_role(available)?;
+    common.daemon.announce_open_ports()?;
     // The files are loaded only after the ports are bound, because a Redis that still has the port
     // may still be writing its files.
-    let preload = load_at_start(&settings, &common.directory)?;
-    let journal = open_data(&settings)?;
-    let member = Memories {
-        election: remember_elections(&settings)?,
-        scopes: check_scopes(&settings)?,
-        group: block_on(GroupMemory::read(&mut FileDisk::new(Path::new(
-            &settings.server.dir,
-        )))),
-    };
+    let (preparation, data) = Preparation::start(&settings, &common.directory)?;
+    let member = Memories::read(&settings);
     settings.replication.role = role;
     let settings = Arc::new(settings);
-    let result = run_shards(&settings, common, listeners, (journal, preload), &member);
+    let result = member.and_then(|member| run_shards(&settings, common, listeners, data, &member));
     ports::remove_unix_socket(&settings);
-    result
-}
-
-/// Opens the data directory, and returns the configuration of the log, unless that is off.
-fn open_data(settings: &Settings) -> Result<Option<JournalConfig>, StartError> {
-    if !settings.persistence.aof {
-        return Ok(None);
-    }
-    let directory = Path::new(&settings.server.dir);
-    let opener = Opener {
-        run: HostEntropy.next_u64(),
-        seed: HostEntropy.next_u64(),
-        now: HostClock::start().now(),
-    };
-    let mut disk = FileDisk::new(directory);
-    if settings.persistence.history_seconds > 0 {
-        // Errors are ignored here, because opening the directory meets and reports the same ones.
-        _ = block_on(kevy_log::history::adopt_superseded(&mut disk));
-    }
-    let journal = block_on(open_directory(&mut disk, &opener));
-    journal
-        .map(Some)
-        .map_err(|fault| unusable(settings, &fault))
+    // After a clean stop the thread is not awaited, since the next start repeats an interrupted import or conversion.
+    result.map_err(|error| preparation.error().unwrap_or(error))
 }
 
 /// Reads the stored election state, or returns `None` if this node is not in a group that elects.
@@ -232,6 +218,17 @@ struct Memories {
     group: GroupMemory,
 }
 
+impl Memories {
+    fn read(settings: &Settings) -> Result<Self, StartError> {
+        let mut disk = FileDisk::new(Path::new(&settings.server.dir));
+        Ok(Self {
+            election: remember_elections(settings)?,
+            scopes: check_scopes(settings)?,
+            group: block_on(GroupMemory::read(&mut disk)),
+        })
+    }
+}
+
 /// Lowers `maxclients` to what the limit on open files allows.
 fn limit_clients(settings: &mut Settings) -> Result<(), StartError> {
     let wanted = settings.server.maxclients;
@@ -260,7 +257,7 @@ fn run_shards(
     settings: &Arc<Settings>,
     common: &Common,
     listeners: ListenersByShard,
-    (journal, preload): (Option<JournalConfig>, Vec<Preload>),
+    data: StartData,
     member: &Memories,
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == ConnectionKind::Replication);
@@ -287,9 +284,10 @@ fn run_shards(
         launch.config.election = member.election;
         launch.group.clone_from(&member.group);
         launch.config.scopes.clone_from(&member.scopes);
-        launch.config.journal.clone_from(&journal);
+        launch.config.journal.clone_from(&data.journal);
+        launch.config.process.is_preparing = data.rest.is_some();
     }
-    launches[0].preload = preload;
+    launches[0].data = data;
     let (ready, all_ready) = channel();
     let mut running = Vec::with_capacity(launches.len());
     let mut result = Ok(None);
@@ -390,6 +388,8 @@ fn describe_process(file: Option<PathBuf>) -> Process {
         }),
         declined_snapshot: Arc::default(),
         scripts: Arc::default(),
+        is_preparing: false,
+        loading: Arc::clone(&crate::transfer::LOADING),
     }
 }
 

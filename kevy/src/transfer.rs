@@ -6,6 +6,7 @@ use kevy_engine::rdb::file::{self, NeedsNewer};
 use kevy_engine::redis_aof::{AofFault, ManifestFault};
 use kevy_log::fs::FileDisk;
 use kevy_log::{DirectoryFault, DiskAction, DiskFault, DiskResult};
+use kevy_node::LoadingProgress;
 use kevy_node::host::Disk;
 use kevy_proto::domain::{Contents, Copies};
 use kevy_proto::resp::ErrorReply;
@@ -13,7 +14,21 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
+
+/// The progress of the last [`Progress`], which `INFO` shows while a server starts.
+pub(crate) static LOADING: LazyLock<Arc<LoadingProgress>> = LazyLock::new(Arc::default);
+
+/// The size of the snapshots and the log segments in a data directory.
+pub(crate) fn log_bytes(directory: &Path) -> u64 {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let files =
+        entries.filter(|entry| kevy_log::is_shard_file(&entry.file_name().to_string_lossy()));
+    files
+        .filter_map(|file| Some(file.metadata().ok()?.len()))
+        .sum()
+}
 
 /// How much is read at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -102,6 +117,16 @@ pub(crate) enum TransferError {
         path: PathBuf,
         /// What is wrong.
         fault: AofFault,
+    },
+    /// The end of the last append-only file cannot be read.
+    #[error("{}: {fault}. To leave out the last {bytes} bytes, which begin there, set aof-load-corrupt-tail-max-size to that", path.display())]
+    AofTail {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        fault: AofFault,
+        /// How much would be lost.
+        bytes: u64,
     },
     /// An append-only file other than the last is truncated.
     #[error("{}: at byte {offset}: the file ends in the middle of a request or transaction, and others follow it", path.display())]
@@ -309,6 +334,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Starts to track a transfer of `total_bytes`.
     pub(crate) fn new(what: &'static str, total_bytes: u64) -> Self {
+        LOADING.begin(total_bytes);
         Self {
             what,
             total: total_bytes,
@@ -320,9 +346,14 @@ impl Progress {
     /// Adds `bytes` to the progress. `keys` is the number of keys so far.
     pub(crate) fn advance(&mut self, bytes: u64, keys: usize) {
         self.done += bytes;
+        LOADING.reach(self.done);
         if self.reported_at.elapsed() >= TELL_EVERY {
             self.reported_at = Instant::now();
-            eprintln!("{}", self.line(keys));
+            if tracing::dispatcher::has_been_set() {
+                tracing::info!("{}", self.line(keys));
+            } else {
+                eprintln!("{}", self.line(keys));
+            }
         }
     }
 

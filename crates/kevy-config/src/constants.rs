@@ -1,9 +1,9 @@
 //! Settings of Redis that have a fixed value in kevy. They exist because clients ask for them.
 
-use super::directive::{Live, RESTART};
+use super::directive::Live;
 
 /// The Redis settings with fixed values.
-pub(crate) const CONSTANTS: [Constant; 7] = [
+pub(crate) const CONSTANTS: [Constant; 5] = [
     Constant {
         name: "requirepass",
         value: "",
@@ -12,24 +12,10 @@ pub(crate) const CONSTANTS: [Constant; 7] = [
         ..CONSTANT
     },
     Constant {
-        name: "daemonize",
-        value: "no",
-        live: Live::Immutable,
-        about: "The process stays in the foreground.",
-        ..CONSTANT
-    },
-    Constant {
         name: "supervised",
         value: "no",
         live: Live::Immutable,
         about: "It has no effect: systemd is notified whenever it sets `NOTIFY_SOCKET`.",
-        ..CONSTANT
-    },
-    Constant {
-        name: "protected-mode",
-        value: "no",
-        live: Live::Fixed(RESTART),
-        about: "Who may connect is what `bind` says.",
         ..CONSTANT
     },
     Constant {
@@ -54,6 +40,44 @@ pub(crate) const CONSTANTS: [Constant; 7] = [
         is_hidden: true,
     },
 ];
+
+pub(crate) const NO_TLS: &str = "kevy has no TLS by design";
+
+/// Directives that ask for a protection that kevy lacks, unless they have the given value. Their refusals say what to do instead.
+pub(crate) const UNSUPPORTED: [Constant; 7] = [
+    unsupported("tls-port", "0", NO_TLS),
+    unsupported("tls-replication", "no", NO_TLS),
+    unsupported("tls-cluster", "no", NO_TLS),
+    unsupported(
+        "hide-user-data-from-log",
+        "no",
+        "kevy's log can name keys and commands, so restrict access to it, then remove this setting",
+    ),
+    unsupported(
+        "import-mode",
+        "no",
+        "kevy expires and evicts keys during an import by clients, so use REPLICAOF or `kevy import`, and remove this setting",
+    ),
+    unsupported(
+        "unixsocketgroup",
+        "",
+        "put the socket into a directory that has that group and the setgid bit, then remove this setting",
+    ),
+    unsupported(
+        "cluster-allow-pubsubshard-when-down",
+        "yes",
+        "kevy serves shard channels on every running member, so remove this setting",
+    ),
+];
+
+const fn unsupported(name: &'static str, value: &'static str, advice: &'static str) -> Constant {
+    Constant {
+        name,
+        value,
+        live: Live::Fixed(advice),
+        ..CONSTANT
+    }
+}
 
 /// A setting of Redis with the only value it has in kevy.
 #[derive(Clone, Copy, Debug)]

@@ -75,6 +75,7 @@ const ROW: definition::Directive = definition::Directive {
     env: None,
     name: "",
     alias: None,
+    old_alias: None,
     alias_factor: 1,
     kind: Kind::Notation {
         parse: |_, _| Ok(()),
@@ -119,6 +120,7 @@ pub(crate) mod tests {
                 "upstream" => "kevy.example:16004",
                 "maxmemory_clients" => "5%",
                 "shutdown_on_sigterm" | "shutdown_on_sigint" => "save now",
+                "replica_announce_ip" => "kevy.example",
                 "bf_error_rate" => "0.125",
                 "listen" => "127.0.0.1:9121",
                 _ => "10 20 30 40",

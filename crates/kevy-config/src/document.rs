@@ -69,12 +69,12 @@ A setting comes from the command line, else from the environment, else from the 
 
 * **Command line**: `kevy --help-all` lists the flags. `--cluster` and `--no-aof` take no value (`--cluster=false` overrides the environment).
   Every setting has a flag and a variable under Redis's name, as in `--appendonly yes --save 60 1000 --bind 127.0.0.1 -::1` or `KEVY_APPENDFSYNC=always`.
-  A flag and its value may be one argument, as in `\"--maxmemory 1gb\"`.
+  A flag and its value may be one argument, as in `\"--maxmemory 1gb\"`. If a flag is repeated, the last one counts, except that save points add up.
 * **Environment**: an empty variable counts as unset. Switches are `1`, `yes`, `true`, `on` or `0`, `no`, `false`, `off`. A variable that
   starts with `KEVY_` and is not listed here gives a warning, since it may be a typing error. None is given for `KEVY_CONFIG`,
   `KEVY_BLESS`, `KEVY_TEST_*`, and what Kubernetes sets for a service called `kevy` (`KEVY_SERVICE_*`, `*_PORT=tcp://...`, `KEVY_PORT_6004_TCP` and so on).
 * **File**: `kevy PATH` or `--config PATH`, else `KEVY_CONFIG`, else `kevy.toml` in the working directory if there is one. It is TOML or a
-  [`redis.conf`](#redisconf); `kevy.toml.example` holds every key with its default.
+  [`redis.conf`](#redisconf); `kevy.toml.example` holds every key with its default. `kevy -` reads it from standard input, and `kevy PATH -` reads both.
 
 `kevy check-config [PATH]` prints what the server would run with, as TOML, and starts nothing.
 Faults in the configuration are all reported at once, one line each, with the place and what to do; the exit code is then 2.
@@ -84,6 +84,9 @@ Faults in the configuration are all reported at once, one line each, with the pl
 *Live* says whether `CONFIG SET` changes a setting while the server runs. `CONFIG REWRITE` writes
 what is in force into the file; comments and order stay. Settings are UTF-8; comments may be in any encoding that extends ASCII.
 The names of `CONFIG GET` and `CONFIG SET` are Redis's where Redis has the setting.
+
+`CONFIG SET` also takes the [ignored directives](#redisconf) that Redis changes while it runs, and `CONFIG GET` gives their values back. They change nothing.
+`CONFIG REWRITE` saves them in a `redis.conf`, but not in a `kevy.toml`. A protection that kevy does not give, such as a password, is refused.
 
 ## redis.conf
 
@@ -108,7 +111,7 @@ has Redis's default too; with neither, kevy's log is on. The rules in this table
 | `cluster-replica-no-failover yes` | means `replica-priority 0` |
 | `hide-user-data-from-log yes`, `import-mode yes`, `unixsocketgroup`, `cluster-allow-pubsubshard-when-down no` | refuse the start, and say what to do instead |
 | `sanitize-dump-payload`, `rdbchecksum`, `rdb-del-sync-files`, `repl-diskless-load`, `aof-timestamp-enabled`, `propagation-error-behavior`, `replica-ignore-disk-write-errors`, `no-appendfsync-on-rewrite`, `enable-protected-configs`, `enable-module-command` | are ignored, because kevy always takes the safe choice |
-| other directives of Redis and Valkey | tune what kevy does not have. They are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
+| other directives of Redis and Valkey | tune what kevy does not have. They are ignored, and listed in one warning. That includes the settings of the modules that come with Redis 8 |
 | an unknown directive, or a value that kevy does not have | is a fault |
 ";
 
@@ -175,6 +178,8 @@ fn markdown_row(row: Row) -> String {
 /// A value to show for a directive that is unset by default.
 fn example_value(row: Row) -> &'static str {
     match row.name {
+        "pidfile" => "\"/run/kevy/kevy.pid\"",
+        "logfile" => "\"/var/log/kevy/kevy.log\"",
         "unixsocket" => "\"/run/kevy/kevy.sock\"",
         "cluster-announce-host" => "\"kevy.example\"",
         "cluster-node-id" => "\"a\"",

@@ -1,7 +1,8 @@
 //! `CONFIG GET` and `CONFIG SET`, driven by the settings table. Values and errors are worded as in redis-server 7.0.
 
-use super::constants::{CONSTANTS, Constant};
+use super::constants::{CONSTANTS, Constant, NO_TLS, UNSUPPORTED};
 use super::directive::Live;
+use super::redis::{Ignored, NO_FAILOVER, PROTECTED_MODE, UNPROTECTED, is_for_tls};
 use super::save_points::REDIS_SAVE_POINTS;
 use super::value::Invalid;
 use crate::{Row, Settings, rows};
@@ -26,6 +27,8 @@ impl Settings {
             .filter(|(name, _)| is_wanted(name));
         let mut in_force = self.clone();
         in_force.persistence.appendfsync = Some(self.persistence.fsync());
+        let classes = &mut in_force.monitoring.notify_keyspace_events;
+        *classes = classes.as_redis_shows();
         let others = in_force.get_of(patterns, &matches).into_iter();
         secrets
             .map(|(name, value)| (name.into(), value.into()))
@@ -41,6 +44,12 @@ impl Settings {
         let (mut changed, mut arguments) = (self.clone(), arguments.to_vec());
         changed.replication.credentials.extract(&mut arguments)?;
         let names = changed.set_of(&arguments)?;
+        if !changed.replication.replica_announced && changed.cluster.peers.is_some() {
+            return Err(failed(
+                "replica-announced",
+                "a group offers all its members to clients",
+            ));
+        }
         let persistence = &mut changed.persistence;
         if names.contains(&"save") {
             changed.launch.declines_saves = persistence.save.is_empty();
@@ -63,6 +72,9 @@ impl Settings {
         let current = std::mem::replace(self, before.clone());
         if current.replication.credentials != after.replication.credentials {
             self.replication.credentials = current.replication.credentials.clone();
+        }
+        if current.ignored != after.ignored {
+            self.ignored = current.ignored.clone();
         }
         for row in rows().filter(|row| matches!(row.live, Live::Yes)) {
             let text = row.config_text(&current, row.name);
@@ -94,12 +106,31 @@ impl Settings {
         let asked_for = |name: &str| patterns.iter().any(|p| p == name.as_bytes());
         let rows = rows().flat_map(|row| row.names().map(move |name| (name, row)));
         let rows = rows.filter(|(name, _)| wanted(name));
-        let constants = CONSTANTS.iter().filter(|constant| {
+        let constants = CONSTANTS.iter().chain(&UNSUPPORTED).filter(|constant| {
             asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
         });
+        let ignored = Ignored::in_config().filter(|(name, _)| wanted(name));
         rows.map(|(name, row)| (as_written(name), row.config_text(self, name)))
+            .chain(ignored.map(|(name, it)| (as_written(name), self.ignored.get(it).into())))
             .chain(constants.map(|constant| (as_written(constant.name), constant.value.into())))
             .collect()
+    }
+
+    /// Keeps the value of an ignored directive. Two of them bear on kevy's own settings.
+    fn set_ignored(&mut self, directive: &'static Ignored, value: &str) -> Result<(), String> {
+        let was_on = self.ignored.get(directive) == "yes";
+        (self.ignored.set(directive, value)).map_err(|invalid| invalid.to_string())?;
+        let is_on = self.ignored.get(directive) == "yes";
+        match directive.names()[0] {
+            PROTECTED_MODE if is_on && self.reachable_from_outside() => {
+                return Err(UNPROTECTED.into());
+            }
+            NO_FAILOVER if is_on != was_on => {
+                self.replication.replica_priority = is_on.then_some(0);
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn set_of(&mut self, arguments: &[&[u8]]) -> Result<Vec<&'static str>, ErrorReply> {
@@ -122,6 +153,7 @@ enum Target {
     /// A directive, with the name or alias that the client used.
     Directive(Row, &'static str),
     Constant(&'static Constant),
+    Ignored(&'static Ignored, &'static str),
 }
 
 /// Resolves the setting names of a `CONFIG SET`. As in Redis, all names are checked before any value.
@@ -143,6 +175,10 @@ fn targets(pairs: &[[&[u8]; 2]]) -> Result<Vec<Target>, ErrorReply> {
 
 fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
     let target = Target::by_name(name).ok_or_else(|| {
+        let text = String::from_utf8_lossy(name).to_ascii_lowercase();
+        if is_for_tls(&text) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return failed(&text, NO_TLS);
+        }
         let before = "ERR Unknown option or number of arguments for CONFIG SET - '";
         ErrorReply::quoting(before, name, "'")
     })?;
@@ -156,13 +192,15 @@ fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
 impl Target {
     fn by_name(name: &[u8]) -> Option<Self> {
         let rows = rows().flat_map(|row| row.names().map(move |name| Self::Directive(row, name)));
-        let mut all = rows.chain(CONSTANTS.iter().map(Self::Constant));
+        let constants = CONSTANTS.iter().chain(&UNSUPPORTED).map(Self::Constant);
+        let ignored = Ignored::in_config().map(|(name, it)| Self::Ignored(it, name));
+        let mut all = rows.chain(constants).chain(ignored);
         all.find(|target| target.name().as_bytes().eq_ignore_ascii_case(name))
     }
 
     fn name(&self) -> &'static str {
         match self {
-            Self::Directive(_, name) => name,
+            Self::Directive(_, name) | Self::Ignored(_, name) => name,
             Self::Constant(constant) => constant.name,
         }
     }
@@ -171,6 +209,7 @@ impl Target {
         match self {
             Self::Directive(row, _) => row.live,
             Self::Constant(constant) => constant.live,
+            Self::Ignored(directive, _) => directive.live(),
         }
     }
 
@@ -190,7 +229,8 @@ impl Target {
                 set.map_err(|invalid| invalid.to_string())?;
                 before == row.config_text(all, row.name)
             }
-            Self::Constant(constant) => constant.value == value,
+            Self::Constant(constant) => constant.value.eq_ignore_ascii_case(value),
+            Self::Ignored(directive, _) => return all.set_ignored(directive, value),
         };
         match self.live() {
             Live::Fixed(reason) if !same => Err(reason.into()),
@@ -308,12 +348,12 @@ mod tests {
             ["hash-max-listpack-value", "hash-max-ziplist-value"]
         );
         assert_eq!(names(&["nope"]), Vec::<String>::new());
-        let aliases = rows().filter(|row| row.alias.is_some()).count();
         let constants = CONSTANTS.iter().filter(|constant| !constant.is_hidden);
         assert_eq!(
             names(&["*"]).len(),
-            rows().count()
-                + aliases
+            rows().flat_map(crate::Directive::names).count()
+                + UNSUPPORTED.len()
+                + Ignored::in_config().count()
                 + constants.count()
                 + crate::credentials::NAMES.as_flattened().len()
         );
@@ -523,6 +563,49 @@ mod tests {
         for value in ["-1", "9223372036854775807", "03", "x", ""] {
             assert!(set(&["min-replicas-max-lag", value]).is_err(), "{value}");
         }
+    }
+
+    #[test]
+    fn a_directive_without_meaning_is_checked_and_read_back_under_all_its_names() {
+        for (name, written, read, shown) in [
+            ("repl-timeout", "120", "repl-timeout", "120"),
+            ("slave-lazy-flush", "YES", "replica-lazy-flush", "yes"),
+            (
+                "active-defrag-ignore-bytes",
+                "1mb",
+                "active-defrag-ignore-bytes",
+                "1048576",
+            ),
+            ("search-on-timeout", "RETURN", "search-on-timeout", "return"),
+            ("min-slaves-max-lag", "3", "min-replicas-max-lag-ms", "3000"),
+            ("protected-mode", "yes", "protected-mode", "yes"),
+            ("cluster-slave-no-failover", "yes", "replica-priority", "0"),
+        ] {
+            assert_eq!(value(&set(&[name, written]).unwrap(), read), shown);
+        }
+        for (name, written, reason) in [
+            (
+                "repl-timeout",
+                "0",
+                "argument must be between 1 and 2147483647 inclusive",
+            ),
+            ("dynamic-hz", "1", "argument must be 'yes' or 'no'"),
+            ("io-threads", "1", "can't set immutable config"),
+            ("logfile", "x", "can't set immutable config"),
+            ("tls-port", "1", NO_TLS),
+            ("tls-cert-file", "x", NO_TLS),
+        ] {
+            assert_eq!(set(&[name, written]), Err(failed(name, reason)));
+        }
+    }
+
+    #[test]
+    fn protected_mode_is_refused_where_other_machines_can_connect() {
+        let mut settings = Settings::default();
+        settings.server.bind = vec![[0, 0, 0, 0].into()];
+        let refused = settings.config_set(&[b"protected-mode", b"yes"]);
+        assert_eq!(refused, Err(failed(PROTECTED_MODE, UNPROTECTED)));
+        assert_eq!(value(&settings, PROTECTED_MODE), "no");
     }
 
     #[test]

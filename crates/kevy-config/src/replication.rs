@@ -33,6 +33,18 @@ impl Settings {
         }
     }
 
+    /// The host, if one is set, and the port under which a primary is to list this replica.
+    pub fn announced_address(&self) -> (Option<&str>, u16) {
+        let (host, port) = (
+            &*self.replication.announce_ip,
+            self.replication.announce_port,
+        );
+        (
+            Some(host).filter(|host| !host.is_empty()),
+            if port == 0 { self.server.port } else { port },
+        )
+    }
+
     /// The port of [`Settings::replication_port_base`] without saturation, for range checks.
     pub(super) fn replication_ports_from(&self) -> u32 {
         match self.replication.listen_port_base {

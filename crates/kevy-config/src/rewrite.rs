@@ -27,7 +27,7 @@ impl Settings {
         let mut after = resolved(&text, self)?;
         let differing = rows().find(|row| row.toml_text(&after) != row.toml_text(self));
         // These fields are not in the settings table, so they are excluded from the comparison.
-        after.launch = self.launch;
+        (after.launch, after.ignored) = (self.launch, self.ignored.clone());
         after.default_maxmemory_to(self.server.maxmemory);
         (after.server.optional_addresses).clone_from(&self.server.optional_addresses);
         (after.persistence.redis_files).clone_from(&self.persistence.redis_files);

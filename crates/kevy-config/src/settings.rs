@@ -4,6 +4,7 @@ use crate::configuration::REDIS_FILES;
 use crate::credentials::Credentials;
 use crate::eviction::ClientMemory;
 use crate::monitoring::Percentile;
+use crate::redis::IgnoredValues;
 use crate::{
     AppendFsync, DEFAULT_DATABASES, HandbackChoice, LogFormat, LogLevel, OutputLimits, Permission,
     RedisFileChoice, ReplicationRole, SavePoint, ShutdownOptions,
@@ -40,6 +41,7 @@ pub struct Settings {
     pub bloom: BloomDefaults,
     /// How the server was started.
     pub launch: Launch,
+    pub(crate) ignored: IgnoredValues,
 }
 
 impl Settings {
@@ -121,6 +123,9 @@ pub struct Server {
     /// Times per second, 1 to 500.
     pub hz: u32,
     pub dir: String,
+    pub daemonize: bool,
+    pub pidfile: Option<String>,
+    pub logfile: Option<String>,
     pub loglevel: LogLevel,
     pub logformat: LogFormat,
     pub tracking_table_max_keys: u64,
@@ -164,6 +169,9 @@ impl Default for Server {
             maxmemory_policy: Policy::NoEviction,
             hz: 10,
             dir: "./data".into(),
+            daemonize: false,
+            pidfile: None,
+            logfile: None,
             loglevel: LogLevel::Notice,
             logformat: LogFormat::Text,
             tracking_table_max_keys: 1_000_000,
@@ -383,6 +391,8 @@ pub struct Persistence {
     pub redis_files: Vec<String>,
     /// Whether an append-only file of Redis is imported although its last command is incomplete.
     pub aof_load_truncated: bool,
+    /// The longest unreadable end of an append-only file of Redis that is left out, in bytes.
+    pub aof_load_corrupt_tail_max_size: u64,
     /// The RDB file in `dir` that a server without a log saves.
     pub dbfilename: String,
     /// `stop-writes-on-bgsave-error`.
@@ -407,6 +417,7 @@ impl Default for Persistence {
             save: Vec::new(),
             redis_files: REDIS_FILES.map(String::from).into(),
             aof_load_truncated: true,
+            aof_load_corrupt_tail_max_size: 0,
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
             scrub_rate: 1024 * 1024,
@@ -438,6 +449,8 @@ pub struct Replication {
     pub replica_max_staleness_ms: u64,
     pub replica_serve_stale_data: bool,
     pub replica_announced: bool,
+    pub(crate) announce_ip: String,
+    pub(crate) announce_port: u16,
     /// 0 disables the check.
     pub min_replicas_to_write: Option<u32>,
     pub min_replicas_max_lag_ms: u64,
@@ -459,6 +472,8 @@ impl Default for Replication {
             replica_max_staleness_ms: 0,
             replica_serve_stale_data: true,
             replica_announced: true,
+            announce_ip: String::new(),
+            announce_port: 0,
             min_replicas_to_write: None,
             min_replicas_max_lag_ms: 10_000,
             credentials: Credentials::default(),

@@ -15,7 +15,7 @@ pub struct Inputs {
     pub file: Option<ConfigFile>,
     /// The environment. Only names that start with `KEVY_` are looked at; an empty value counts as unset.
     pub environment: Vec<(String, String)>,
-    /// The flags with their values; see [`implied_value`](crate::Directive::implied_value) for flags given without one.
+    /// The flags in their order, with their values; see [`implied_value`](crate::Directive::implied_value) for flags given without one.
     /// A flag that uses a Redis directive's name is stored without its leading dashes.
     pub flags: Vec<(&'static str, String)>,
 }
@@ -125,9 +125,9 @@ impl Draft {
             let origin = Origin::Environment(plain(name));
             let redis_name = name["KEVY_".len()..].replace('_', "-").to_ascii_lowercase();
             match rows().find(|row| row.env == Some(name)) {
-                Some(row) => self.set(row, value, origin),
+                Some(row) => self.set(row, &redis::unquoted(row.name, value), origin),
                 None if redis::is_known(&redis_name) && *name == variable(&redis_name) => {
-                    self.set_by_name(&redis_name, value, origin);
+                    self.set_by_name(&redis_name, &redis::unquoted(&redis_name, value), origin);
                 }
                 None => self.unknown_variable(name, origin),
             }
@@ -147,12 +147,21 @@ impl Draft {
     }
 
     fn read_flags(&mut self, flags: &[(&'static str, String)]) {
+        let mut save_points = String::new();
         for (flag, value) in flags.iter().filter(|(flag, _)| *flag != redis::INCLUDE) {
             let origin = Origin::Flag((*flag).into());
             match rows().find(|row| row.flag == Some(flag)) {
-                Some(row) => self.set(row, value, origin),
+                Some(row) => self.set(row, &redis::unquoted(row.name, value), origin),
                 None if redis::is_known(flag) => {
-                    self.set_by_name(flag, value, Origin::Flag(format!("--{flag}")));
+                    let (value, origin) = (
+                        redis::unquoted(flag, value),
+                        Origin::Flag(format!("--{flag}")),
+                    );
+                    if *flag == "save" {
+                        self.add_save_points(&mut save_points, &value, origin);
+                    } else {
+                        self.set_by_name(flag, &value, origin);
+                    }
                 }
                 None => self.fault(
                     origin,
@@ -174,13 +183,13 @@ pub(super) fn variable(name: &str) -> String {
     format!("KEVY_{}", name.replace('-', "_").to_ascii_uppercase())
 }
 
-/// Whether a `KEVY_` variable is known not to be a setting. The binary reads `KEVY_CONFIG`, and the tests read
+/// Whether a `KEVY_` variable is known not to be a setting. `KEVY_CONFIG` and `KEVY_INCLUDE` name files, and the tests read
 /// `KEVY_BLESS` and `KEVY_TEST_*`. For a service called `kevy`, Kubernetes sets `KEVY_SERVICE_HOST`,
 /// `KEVY_PORT=tcp://10.0.0.1:6004`, `KEVY_PORT_6004_TCP` and the like in every pod.
 fn is_foreign(name: &str, value: &str) -> bool {
     let starts = |prefix| name.starts_with(prefix);
     match name {
-        "KEVY_CONFIG" | "KEVY_BLESS" => true,
+        "KEVY_CONFIG" | "KEVY_INCLUDE" | "KEVY_BLESS" => true,
         _ if name.ends_with("_PORT") && value.contains("://") => true,
         _ if starts("KEVY_TEST_") || starts("KEVY_SERVICE_") => true,
         _ => name

@@ -225,7 +225,7 @@ fn within(number: i128, min: i128, max: i128) -> Result<(), Invalid> {
 }
 
 /// Redis's strict form: no sign but `-`, no leading zeros, no spaces.
-fn parse_integer(text: &str, min: i64, max: i64) -> Result<i64, Invalid> {
+pub(super) fn parse_integer(text: &str, min: i64, max: i64) -> Result<i64, Invalid> {
     let number: i64 = text.parse().map_err(|_| Invalid::NotAnInteger)?;
     if number.to_string() != text {
         return Err(Invalid::NotAnInteger);
@@ -322,7 +322,7 @@ fn parse_address(word: &str) -> Result<IpAddr, Invalid> {
     }
 }
 
-fn parse_text(text: &str, max_bytes: usize) -> Result<String, Invalid> {
+pub(super) fn parse_text(text: &str, max_bytes: usize) -> Result<String, Invalid> {
     if text.is_empty() || text.len() > max_bytes || text.contains(char::is_control) {
         return Err(Invalid::Because(
             "empty, too long or with control characters",

@@ -44,11 +44,15 @@ impl EventClasses {
     pub const NEW: Self = Self(1 << 12);
     /// `m`: a command read a key that does not exist.
     pub const MISS: Self = Self(1 << 13);
-    /// `A`: all classes but `n` and `m`.
+    /// `o`: a command has replaced the whole value of a key.
+    pub const OVERWRITTEN: Self = Self(1 << 14);
+    /// `c`: the value that has replaced another is of a different type.
+    pub const TYPE_CHANGED: Self = Self(1 << 15);
+    /// `A`: all classes but `n`, `m`, `o` and `c`.
     pub(crate) const ALL: Self = Self(0b1111_1111_1100);
 
     /// The letters, in the order in which Redis writes them.
-    const LETTERS: [(u8, Self); 14] = [
+    const LETTERS: [(u8, Self); 16] = [
         (b'g', Self::GENERIC),
         (b'$', Self::STRING),
         (b'l', Self::LIST),
@@ -60,6 +64,8 @@ impl EventClasses {
         (b't', Self::STREAM),
         (b'd', Self::MODULE),
         (b'n', Self::NEW),
+        (b'o', Self::OVERWRITTEN),
+        (b'c', Self::TYPE_CHANGED),
         (b'K', Self::KEYSPACE),
         (b'E', Self::KEYEVENT),
         (b'm', Self::MISS),
@@ -70,6 +76,8 @@ impl EventClasses {
     pub fn parse(letters: &[u8]) -> Option<Self> {
         let of = |letter: u8| match letter {
             b'A' => Some(Self::ALL),
+            // There are no arrays, and so no events of that class.
+            b'a' => Some(Self::NONE),
             _ => Self::LETTERS
                 .iter()
                 .find(|(own, _)| *own == letter)
@@ -78,6 +86,16 @@ impl EventClasses {
         letters
             .iter()
             .try_fold(Self::NONE, |all, letter| Some(all.with(of(*letter)?)))
+    }
+
+    /// The classes as `CONFIG GET` shows them. Beside `A`, Redis does not show `o` and `c`.
+    #[must_use]
+    pub const fn as_redis_shows(self) -> Self {
+        if self.0 & Self::ALL.0 == Self::ALL.0 {
+            Self(self.0 & !(Self::OVERWRITTEN.0 | Self::TYPE_CHANGED.0))
+        } else {
+            self
+        }
     }
 
     /// The union of `self` and `others`.

@@ -129,15 +129,7 @@ pub fn from_redis(args: Args<'_>) -> Option<RequestBuffer> {
     } else {
         args.len()
     };
-    // Remove the `SKIPINITIALSCAN` option, which kevy lacks. Existing keys are then indexed too, as in Redis after it
-    // loads an RDB file. Options stand between the index's name and `SCHEMA`; elsewhere the word is a name.
-    let schema = (2..args.len())
-        .find(|at| matches!(name, "FT.CREATE" | "FT.ALTER") && is_option(args, *at, "SCHEMA"));
-    let skipped = (2..schema.unwrap_or(0)).find(|at| is_option(args, *at, "SKIPINITIALSCAN"));
-    let words = (1..args.len())
-        .take(count)
-        .filter(|at| Some(*at) != skipped)
-        .map(|at| args.at(at));
+    let words = args.iter().skip(1).take(count);
     Some(RequestBuffer::from_slices(
         [name.as_bytes()].into_iter().chain(words),
     ))

@@ -76,6 +76,36 @@ impl LongDouble {
         self.magnitude == Magnitude::Infinite
     }
 
+    /// The greatest finite number.
+    pub(crate) const MAX: Self = Self {
+        negative: false,
+        magnitude: Magnitude::Finite {
+            mantissa: u64::MAX,
+            exponent: MAX_EXPONENT,
+        },
+    };
+
+    pub(crate) const fn negated(self) -> Self {
+        Self {
+            negative: !self.negative,
+            ..self
+        }
+    }
+
+    /// Whether this number is the greater one. The two zeros are equal.
+    pub(crate) fn exceeds(self, other: Self) -> bool {
+        let rank = |number: Self| {
+            let size = match number.magnitude {
+                Magnitude::Finite { mantissa, exponent } => {
+                    i128::from(exponent - MIN_EXPONENT) << 64 | i128::from(mantissa)
+                }
+                Magnitude::Infinite => i128::MAX,
+            };
+            if number.negative { -size } else { size }
+        };
+        rank(self) > rank(other)
+    }
+
     /// The rounded sum, or `None` if it is infinite or NaN.
     pub(crate) fn checked_add(self, other: Self) -> Option<Self> {
         let sum = add(

@@ -105,7 +105,7 @@ impl Files {
     }
 
     /// The segments and the snapshot that `manifest` names.
-    pub(super) fn named_by(self, manifest: &Manifest) -> Vec<String> {
+    pub fn named_by(self, manifest: &Manifest) -> Vec<String> {
         let (shard, (first, last)) = (manifest.shard, manifest.segments);
         let snapshot = manifest
             .snapshot

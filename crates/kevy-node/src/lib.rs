@@ -34,7 +34,7 @@ mod store;
 // crate root.
 use base::mutants;
 
-pub use base::process::{Process, Usage};
+pub use base::process::{LoadingProgress, Process, Usage};
 pub use base::{
     GroupMemory, Injection, Mutation, ShardConfig, Tuning, events, fitting_maxmemory, memory_limit,
 };
@@ -44,4 +44,4 @@ pub use jobs::{Task, Worker, worker_count};
 pub use kevy_lua::SCRIPT_STACK_BYTES;
 pub use metrics::histogram::Histogram;
 pub use shard::drive::drive;
-pub use shard::{Shard, healing, host, reporting, switching};
+pub use shard::{Prepared, Shard, healing, host, reporting, switching};

@@ -70,6 +70,7 @@ fn follow(bytes: &[u8], piece: usize, is_identified: bool) -> (Vec<u8>, Vec<Vec<
     let login = Login {
         user: b"",
         password: b"",
+        host: None,
         port: 1,
     };
     psync.handle_connected(&login, now);

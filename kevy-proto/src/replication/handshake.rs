@@ -13,8 +13,15 @@ use core::fmt;
 
 /// The longest name of a replica.
 pub const MAX_REPLICA_ID_BYTES: usize = 64;
+const MAX_HOST_BYTES: usize = 255;
 /// The longest text of an error that is kept.
 const MAX_TEXT_BYTES: usize = 512;
+
+/// Whether a replica may announce this host. It appears in a line of `INFO`, so it must not contain that line's separators.
+pub fn is_announced_host(host: &[u8]) -> bool {
+    let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b",=".contains(byte);
+    (1..=MAX_HOST_BYTES).contains(&host.len()) && host.iter().all(is_plain)
+}
 
 /// The `REPLICATE` request with which a replica opens a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +40,8 @@ pub struct Handshake {
     pub shard: Option<u16>,
     /// The replica requests a full sync regardless of `from`, because the history of its data is unknown.
     pub full: bool,
+    /// The host under which the replica wants to be listed, in place of the address that it connects from.
+    pub host: Option<String>,
     /// The replica's client port.
     pub port: Option<u16>,
     /// The sender has won the election of this epoch, and asks a voter for the entries that it lacks.
@@ -111,6 +120,7 @@ impl Handshake {
             shards: None,
             shard: None,
             full: false,
+            host: None,
             port: None,
             catch_up: None,
             version: VERSION,
@@ -141,6 +151,7 @@ impl Handshake {
         pair("SHARDS", self.shards.map(|shards| format!("{shards}")));
         pair("SHARD", self.shard.map(|shard| format!("{shard}")));
         pair("SYNC", self.full.then(|| "full".into()));
+        pair("HOST", self.host.clone());
         pair("PORT", self.port.map(|port| format!("{port}")));
         pair("CATCHUP", self.catch_up.map(|epoch| format!("{epoch}")));
         pair("CAPA", capabilities.names());
@@ -180,6 +191,9 @@ impl Handshake {
             b"SHARDS" => self.shards = Some(parse_digits(value).ok_or(RequestFault::Number)?),
             b"SHARD" => self.shard = Some(parse_digits(value).ok_or(RequestFault::Number)?),
             b"SYNC" => self.full = value.eq_ignore_ascii_case(b"full"),
+            b"HOST" if is_announced_host(value) => {
+                self.host = Some(String::from_utf8_lossy(value).into());
+            }
             b"PORT" => self.port = Some(parse_digits(value).ok_or(RequestFault::Number)?),
             b"CATCHUP" => self.catch_up = Some(Epoch(offset(value)?)),
             b"VERSION" => self.version = parse_digits(value).ok_or(RequestFault::Number)?,
@@ -401,7 +415,7 @@ mod tests {
         ) {
             let handshake = Handshake {
                 from, id, epoch: Some(Epoch(epoch)), history: history.map(HistoryId), shards, shard, full, port,
-                catch_up: port.map(|port| Epoch(port.into())), version: VERSION,
+                host: full.then(|| "kevy.example".into()), catch_up: port.map(|port| Epoch(port.into())), version: VERSION,
             };
             let mut out = BytesMut::new();
             handshake.encode(&mut out);

@@ -39,7 +39,9 @@ pub(crate) mod push;
 pub use capabilities::Capabilities;
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 pub use echo::Echo;
-pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
+pub use handshake::{
+    Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms, is_announced_host,
+};
 pub use history::{Branch, Continuity, History, HistoryId, Position};
 pub use known_members::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 pub use members::{Address, MAX_ADDRESSES, MEMBERS_REQUEST, Members};

@@ -235,7 +235,12 @@ impl<'a> Encoder<'a> {
     /// A double (a bulk string in RESP2), written as [`DoubleBuffer`] writes it.
     pub fn double(&mut self, number: f64) {
         let mut buffer = DoubleBuffer::new();
-        let text = buffer.format(number).as_bytes();
+        self.decimal(buffer.format(number).as_bytes());
+    }
+
+    /// A floating-point number that is written as `text` already (a bulk string in RESP2).
+    #[inline]
+    pub fn decimal(&mut self, text: &[u8]) {
         match self.version {
             RespVersion::V2 => self.bulk(text),
             RespVersion::V3 => self.line(b',', text),

@@ -123,6 +123,7 @@ impl Copy {
 const LOGIN: Login<'static> = Login {
     user: b"",
     password: b"",
+    host: None,
     port: 0,
 };
 

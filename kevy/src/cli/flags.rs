@@ -12,36 +12,8 @@ const TLS: &str = "tls-*";
 const TLS_SWITCHES: [&str; 3] = ["tls-port", "tls-replication", "tls-cluster"];
 /// The settings that only tests and benchmarks need. No help text lists them.
 const FOR_TESTS: [&str; 2] = ["assumed-cores", "value-compression-eager"];
-/// The settings whose flag may be given more than once. The last value counts.
-const REPEATABLE: &[&str] = &[
-    "activedefrag",
-    "adaptive-shards",
-    "assumed-cores",
-    "bf-error-rate",
-    "bf-expansion-factor",
-    "bf-initial-size",
-    "cluster-node-local",
-    "databases",
-    "dbfilename",
-    "enable-debug-command",
-    "history-max-size",
-    "history-pinned",
-    "history-seconds",
-    "lfu-decay-time",
-    "lfu-log-factor",
-    "maxmemory-clients",
-    "metrics-listen",
-    "pin-shards",
-    "replica-priority",
-    "scrub-rate",
-    "search-default-dialect",
-    "search-default-scorer",
-    "search-timeout",
-    "shutdown-timeout",
-    "stop-writes-on-bgsave-error",
-];
 
-/// The flags that were given, with their values: kevy's own with their dashes, Redis's names without.
+/// The flags that were given, in their order, with their values: kevy's own with their dashes, Redis's names without.
 #[derive(Debug)]
 pub(super) struct DirectiveFlags(pub(super) Vec<(&'static str, String)>);
 
@@ -61,27 +33,18 @@ impl Args for DirectiveFlags {
             command = command.args(row.flag.map(|flag| own_argument(row, flag)));
             for name in redis_names(row) {
                 let is_hidden = name != row.name || FOR_TESTS.contains(&name);
-                let arg = argument(name).help(help(row)).hide(is_hidden);
-                let may_repeat = REPEATABLE.contains(&row.name).then_some(name);
-                command = command.arg(
-                    arg.conflicts_with_all(row.flag)
-                        .overrides_with_all(may_repeat),
-                );
+                command = command.arg(argument(name).help(help(row)).hide(is_hidden));
             }
         }
-        let include = argument(redis::INCLUDE).action(ArgAction::Append);
+        let include = argument(redis::INCLUDE);
         command = command.arg(include.value_name("PATH").help("Read a further redis.conf"));
-        command.args(other_names().map(|name| {
-            match name {
-                "replicaof" => argument(name).help("Follow the kevy, Redis or Valkey at HOST PORT"),
-                "masterauth" => {
-                    argument(name).help("The password of the Redis or Valkey that is followed")
-                }
-                "masteruser" => argument(name)
-                    .help("The user for that password")
-                    .overrides_with(name),
-                _ => argument(name).hide(true).overrides_with(name),
+        command.args(other_names().map(|name| match name {
+            "replicaof" => argument(name).help("Follow the kevy, Redis or Valkey at HOST PORT"),
+            "masterauth" => {
+                argument(name).help("The password of the Redis or Valkey that is followed")
             }
+            "masteruser" => argument(name).help("The user for that password"),
+            _ => argument(name).hide(true),
         }))
     }
 
@@ -93,28 +56,17 @@ impl Args for DirectiveFlags {
 impl FromArgMatches for DirectiveFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let given = |id: &'static str| {
-            let mut values: Vec<&str> = matches
-                .get_many::<String>(id)?
-                .map(String::as_str)
-                .collect();
-            // As in Redis, `--save ""` clears the save points given before it.
-            values.drain(
-                ..values
-                    .iter()
-                    .rposition(|value| value.is_empty())
-                    .map_or(0, |at| at + 1),
-            );
-            Some((id, values.join(" ")))
+            let values = matches.get_many::<String>(id)?;
+            Some((matches.indices_of(id)?.zip(values)).map(move |(at, value)| (at, id, value)))
         };
         let ids = rows().flat_map(|row| row.flag.into_iter().chain(redis_names(row)));
-        let paths = matches
-            .get_many::<String>(redis::INCLUDE)
-            .into_iter()
-            .flatten();
-        let includes = paths.map(|path| (redis::INCLUDE, path.clone()));
+        let ids = ids.chain(other_names()).chain([redis::INCLUDE]);
+        let mut all: Vec<_> = ids.filter_map(given).flatten().collect();
+        // The last flag of a setting counts, under whichever name it is given.
+        all.sort_unstable();
         Ok(Self(
-            includes
-                .chain(ids.chain(other_names()).filter_map(given))
+            all.into_iter()
+                .map(|(_, id, value)| (id, value.clone()))
                 .collect(),
         ))
     }
@@ -127,15 +79,9 @@ impl FromArgMatches for DirectiveFlags {
 
 /// Defines a flag with one value. The value is kept as text, and validated later with the other settings.
 fn argument(id: &'static str) -> Arg {
-    let name = id.trim_start_matches('-');
-    let adds_up = matches!(name, "bind" | "save" | "client-output-buffer-limit");
     Arg::new(id)
-        .long(name)
-        .action(if adds_up {
-            ArgAction::Append
-        } else {
-            ArgAction::Set
-        })
+        .long(id.trim_start_matches('-'))
+        .action(ArgAction::Append)
         .value_name("VALUE")
         // Treat the `-1` in `--timeout -1` as a value and not as a flag, so that it is reported like any invalid setting.
         .allow_negative_numbers(true)
@@ -194,7 +140,10 @@ pub(super) fn join_values(
 ) -> Vec<OsString> {
     let is_value = |word: &str| {
         let is_file = matches!(word.rsplit_once('.'), Some((_, "conf" | "toml")));
-        !(is_file || word.starts_with("--") || matches!(word, "-h" | "-V") || is_subcommand(word))
+        !(is_file
+            || word.starts_with("--")
+            || matches!(word, "-h" | "-V" | redis::STANDARD_INPUT)
+            || is_subcommand(word))
     };
     let (mut words, mut joined) = (
         words.into_iter().flat_map(split_flag).peekable(),

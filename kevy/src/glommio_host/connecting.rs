@@ -127,6 +127,10 @@ impl Connecting {
         self.attempts.is_empty() && self.failed.is_empty()
     }
 
+    pub(crate) fn set_keepalive(&mut self, seconds: u32) {
+        self.keepalive_seconds = seconds;
+    }
+
     /// Whether another connection attempt may start.
     pub(crate) fn has_room(&self) -> bool {
         self.attempts.len() < MAX_CONNECTS

@@ -135,10 +135,12 @@ fn tcp_connection(
 /// As setsockopt(2).
 pub(crate) fn set_tcp_options(socket: &Socket, keepalive_seconds: u32) -> std::io::Result<()> {
     const PROBES: u32 = 3;
+    const KERNEL_MAX_SECONDS: u32 = 32_767;
     socket.set_tcp_nodelay(true)?;
     if keepalive_seconds == 0 {
-        return Ok(());
+        return socket.set_keepalive(false);
     }
+    let keepalive_seconds = keepalive_seconds.min(KERNEL_MAX_SECONDS);
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(keepalive_seconds.into()))
         .with_interval(Duration::from_secs(

@@ -309,6 +309,10 @@ impl Transport for GlommioHost {
         self.mesh.doorbell().forget_signal();
     }
 
+    fn set_tcp_keepalive(&mut self, seconds: u32) {
+        self.network.set_tcp_keepalive(seconds);
+    }
+
     fn stop_accepting(&mut self) {
         self.network.stop_accepting();
     }

@@ -154,6 +154,7 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
         dir: PathBuf::from(&settings.server.dir),
         database: None,
         skip_unsupported: false,
+        aof_load_corrupt_tail_max_size: settings.persistence.aof_load_corrupt_tail_max_size,
     };
     let source = Source::find(&import.source)?;
     let (report, preload) = if settings.persistence.aof {

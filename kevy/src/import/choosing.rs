@@ -7,12 +7,12 @@ use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
 use crate::startup::server_directory::ServerDirectory;
+use crate::transfer::{Progress, ProgressDisk, log_bytes};
 use futures_lite::future::block_on;
 use kevy_config::{RedisFileChoice, Settings};
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::file::{FileReader, Item, Step};
 use kevy_engine::value::EncodingLimits;
-use kevy_log::fs::FileDisk;
 use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Opener, is_shard_file, load_with_scopes};
 use kevy_node::durability::SWITCHED_FILE;
 use kevy_node::host::{Clock, Entropy};
@@ -61,8 +61,9 @@ pub(crate) fn load_at_start(
         now: HostClock::start().now(),
     };
     let mut spill = limit_for_loading(settings).map(|bytes| spill_above(bytes, path));
+    let mut progress = Progress::new("reading the log", log_bytes(path));
     let (keyspaces, mut libraries, _) = block_on(load_with_scopes(
-        &mut FileDisk::new(path),
+        &mut ProgressDisk::new(path, &mut progress, 0),
         &opener,
         spill.as_mut(),
     ))

@@ -5,6 +5,7 @@
 
 mod indexes;
 mod refusal;
+mod scripts;
 mod spilling;
 
 use super::newer::{self, Skipped};
@@ -16,7 +17,7 @@ use kevy_engine::keyspace::{Access, ExpiryMode};
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::rdb::is_newer;
-use kevy_engine::redis_aof::{AofReader, AofStep};
+use kevy_engine::redis_aof::{AofFault, AofReader, AofStep};
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer, Spill};
 use kevy_node::scripting::LibrarySet;
@@ -61,6 +62,8 @@ pub(super) struct Loader {
     /// The memory usage at which loaded keys are flushed to disk.
     pub(super) memory_bytes: usize,
     spill: Option<Spill>,
+    /// The longest unreadable end of the last AOF that is left out.
+    corrupt_tail_bytes: u64,
 }
 
 impl Loader {
@@ -85,6 +88,7 @@ impl Loader {
             placing: None,
             memory_bytes: MEMORY_BYTES,
             spill: None,
+            corrupt_tail_bytes: 0,
         }
     }
 
@@ -106,6 +110,11 @@ impl Loader {
     /// Sets whether keys of unsupported types are skipped. Otherwise they fail the import.
     pub(super) fn skip_unsupported(mut self, skips: bool) -> Self {
         self.skipped = skips.then(Skipped::default);
+        self
+    }
+
+    pub(super) fn allow_corrupt_tail(mut self, bytes: u64) -> Self {
+        self.corrupt_tail_bytes = bytes;
         self
     }
 
@@ -178,6 +187,10 @@ impl Loader {
                 Step::Item(Item::Aux { name, value }) => {
                     let says_so = [&b"aof-base"[..], b"aof-preamble"].contains(&&*name);
                     goes_on |= says_so && *value == *b"1";
+                    if *name == *b"lua" {
+                        // If it does not compile, the report counts each call of it as failed.
+                        _ = self.libraries.load_script(&value);
+                    }
                     self.limits_entries_read |=
                         *name == *b"redis-ver" && newer::limits_entries_read(&value);
                 }
@@ -301,10 +314,18 @@ impl Loader {
         let path = pieces.path().to_owned();
         reader.push(first);
         loop {
-            let step = reader.next().map_err(|fault| TransferError::Aof {
-                path: path.clone(),
-                fault,
-            })?;
+            let step = match reader.next() {
+                Ok(step) => step,
+                Err(fault @ (AofFault::NotARequest(_) | AofFault::Malformed(..))) if is_last => {
+                    let bytes = reader.tail().map_or(0, |tail| tail.bytes) + pieces.skip_rest()?;
+                    if bytes > self.corrupt_tail_bytes {
+                        return Err(TransferError::AofTail { path, fault, bytes });
+                    }
+                    self.report.corrupt_bytes += bytes;
+                    return Ok(());
+                }
+                Err(fault) => return Err(TransferError::Aof { path, fault }),
+            };
             match step {
                 AofStep::Request { offset, args } if args.at(0).eq_ignore_ascii_case(b"SELECT") => {
                     let database =
@@ -335,12 +356,23 @@ impl Loader {
         }
     }
 
+    /// Whether the command moves keys between databases, of which `--database` imports only one.
+    fn crosses_databases(&self, args: Args<'_>) -> bool {
+        let is = |name: &[u8]| args.at(0).eq_ignore_ascii_case(name);
+        self.chosen.is_some()
+            && (is(b"MOVE") || is(b"SWAPDB") || is(b"COPY") && copy_database(args).is_some())
+    }
+
     fn carry_out(&mut self, args: Args<'_>) -> Result<(), Refusal> {
         let is = |name: &[u8]| args.at(0).eq_ignore_ascii_case(name);
-        if self.chosen.is_some()
-            && (is(b"MOVE") || is(b"SWAPDB") || is(b"COPY") && copy_database(args).is_some())
-        {
+        if self.crosses_databases(args) {
             return Err(Refusal::BetweenDatabases);
+        }
+        if is(b"SCRIPT") && args.len() == 3 && args.at(1).eq_ignore_ascii_case(b"LOAD") {
+            _ = self.libraries.load_script(args.at(2));
+        }
+        if is(b"EVAL") && args.len() > 1 && !self.is_wanted() {
+            _ = self.libraries.load_script(args.at(1));
         }
         if let Some(name) = NOT_KEPT.iter().find(|name| is(name)) {
             self.report.not_kept(&String::from_utf8_lossy(name));
@@ -360,6 +392,9 @@ impl Loader {
             let elsewhere = self.report.elsewhere.entry(self.current).or_default();
             elsewhere.requests += 1;
             return Ok(());
+        }
+        if is(b"EVAL") || is(b"EVALSHA") {
+            return self.evaluate(args);
         }
         if let Some(kind) = newer::unsupported_type(args) {
             let Some(skipped) = &mut self.skipped else {

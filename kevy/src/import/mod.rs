@@ -25,7 +25,6 @@ mod target;
 mod tests;
 
 pub(crate) use choosing::load_at_start;
-pub(crate) use preload::Preload;
 pub(crate) use target::refuse_used;
 
 use crate::glommio_host::clock::HostClock;
@@ -58,6 +57,9 @@ pub(crate) struct Import {
     /// Leave out keys of types that kevy does not have (time series, vector sets, arrays), and accept JSON commands that Redis may have applied differently, instead of failing
     #[arg(long)]
     skip_unsupported: bool,
+    /// Leave out an unreadable end of an append-only file if it has at most this many bytes
+    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    aof_load_corrupt_tail_max_size: u64,
     /// The settings of the server that imports at its start. An append-only file omits the default parameters of new filters.
     #[arg(skip)]
     bloom: BloomDefaults,
@@ -121,6 +123,7 @@ impl Import {
         let mut progress = Progress::new("import: reading", source.size_bytes());
         let mut loader = Loader::new(opener.seed, opener.now, self.database)
             .skip_unsupported(self.skip_unsupported)
+            .allow_corrupt_tail(self.aof_load_corrupt_tail_max_size)
             .with_bloom_defaults(self.bloom);
         if let Some(bytes) = self.limit_bytes {
             loader = loader.within(bytes, &self.dir);

@@ -6,14 +6,15 @@ use kevy_config::Settings;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Policy;
 use kevy_log::Spill;
-use kevy_node::Shard;
+use kevy_node::Prepared;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
-use std::io;
 use std::path::Path;
 
 /// The number of chains of a spill, which take 8 bytes each.
 const CHAINS: usize = 1 << 18;
+/// How many keys shard 0 takes in one turn, by their size.
+const PART_BYTES: usize = 128 << 10;
 
 /// The memory within which a server must read files at its start. There is no such limit if it will keep all keys as they are read.
 pub(super) fn limit_for_loading(settings: &Settings) -> Option<usize> {
@@ -52,32 +53,44 @@ impl Preload {
         Self { spill, ..self }
     }
 
-    /// Passes the keys and libraries to shard 0, before its event loop starts.
-    pub(crate) fn put_into(mut self, shard: &mut Shard) -> io::Result<()> {
-        for request in &self.libraries {
-            let loaded = shard.preload_library(request.args());
-            loaded.map_err(|error| io::Error::other(error.to_string()))?;
+    /// Passes the libraries, the indexes and the keys to `send`, until that returns false.
+    pub(crate) fn send(mut self, send: &mut impl FnMut(Prepared) -> bool) -> Result<(), String> {
+        let libraries = self.libraries.into_iter().map(Prepared::Library);
+        let indexes = self
+            .keyspace
+            .index_definitions()
+            .into_iter()
+            .map(Prepared::Index);
+        if !libraries.chain(indexes).all(&mut *send) {
+            return Ok(());
         }
-        for request in self.keyspace.index_definitions() {
-            let defined = shard.preload_index(request.args());
-            defined.map_err(|error| io::Error::other(error.to_string()))?;
-        }
-        let mut keys = 0;
+        let (mut keys, mut part, mut bytes) = (0, Vec::new(), 0);
+        // An error without a text means that the server stops.
         let mut put = |keyspace: &mut Keyspace| {
             keys += keyspace.len();
             drain(keyspace, |entry| {
-                shard.preload_key(entry);
+                bytes += entry.entry().memory_bytes();
+                part.push(entry);
+                if bytes >= PART_BYTES {
+                    bytes = 0;
+                    send(Prepared::Keys(std::mem::take(&mut part)))
+                        .then_some(())
+                        .ok_or(None)?;
+                }
                 Ok(())
             })
         };
-        let Some((spill, now)) = self.spill else {
-            return put(&mut self.keyspace);
+        let has_spilled = self.spill.is_some();
+        let describe = |what| Some(format!("cannot replay the command {what}"));
+        let drained = match self.spill {
+            Some((spill, now)) => spill.drain((&mut self.keyspace, now), put, describe),
+            None => put(&mut self.keyspace),
         };
-        let describe = |what| io::Error::other(format!("cannot replay the command {what}"));
-        spill.drain((&mut self.keyspace, now), put, describe)?;
-        tracing::info!(
-            "{keys} keys were loaded, including those that had to wait in a temporary file"
-        );
-        Ok(())
+        if drained.is_ok() && send(Prepared::Keys(part)) && has_spilled {
+            tracing::info!(
+                "{keys} keys were loaded, including those that had to wait in a temporary file"
+            );
+        }
+        drained.or_else(|fault| fault.map_or(Ok(()), Err))
     }
 }

@@ -22,6 +22,10 @@ pub(super) struct Report {
     pub(super) elsewhere: BTreeMap<u64, Elsewhere>,
     /// The length of an incomplete command or transaction at the end of the last AOF.
     pub(super) torn_bytes: u64,
+    /// The length of an unreadable end of the last AOF.
+    pub(super) corrupt_bytes: u64,
+    /// How many scripts have ended with an error, and the first error.
+    pub(super) failed_scripts: Option<(u64, String)>,
     /// The number of bytes after the end marker of an RDB file.
     pub(super) trailing_bytes: u64,
     /// RDB files without a checksum.
@@ -80,6 +84,7 @@ impl Display for Report {
             self.torn_bytes,
             "bytes of an unfinished request or transaction at the end",
         )?;
+        left_out(self.corrupt_bytes, "unreadable bytes at the end")?;
         left_out(self.trailing_bytes, "bytes after the end of the RDB file")?;
         for (what, count) in &self.not_kept {
             left_out(*count, what)?;
@@ -97,6 +102,13 @@ impl Display for Report {
             write!(
                 f,
                 "\nwarning: {count} commands may have stored another result than at the source, first {first}. Import a dump to get the source's"
+            )?;
+        }
+        if let Some((count, first)) = &self.failed_scripts {
+            write!(
+                f,
+                "\nwarning: {count} scripts have failed, the first with {}",
+                first.escape_debug()
             )?;
         }
         match self.unchecked {

@@ -288,7 +288,7 @@ fn a_directory_is_read_in_the_order_of_its_manifest() {
 fn a_request_that_cannot_be_replayed_is_named_in_the_error() {
     for (line, part) in [
         ("NONE x 0", "NONE cannot be replayed: ERR unknown command"),
-        ("EVAL x 0", "EVAL cannot be replayed"),
+        ("EVAL x", "EVAL cannot be replayed"),
         ("LPUSH a 1", "LPUSH cannot be replayed: WRONGTYPE"),
         (
             "SUBSCRIBE a",
@@ -359,4 +359,66 @@ fn the_report_counts_the_keys_and_commands_of_skipped_databases() {
         requests: 2,
     };
     assert_eq!(report.elsewhere[&1], expected);
+}
+
+fn of_words(all: &[&[&str]]) -> Vec<u8> {
+    let mut file = bytes::BytesMut::new();
+    for words in all {
+        kevy_proto::resp::encode_request(words.iter().map(|word| word.as_bytes()), &mut file);
+    }
+    file.into()
+}
+
+#[test]
+fn scripts_in_an_append_only_file_run_and_keep_what_they_wrote_before_an_error() {
+    const DOUBLE: &str = "redis.call('set', KEYS[1], redis.call('get', KEYS[1]) * 2)";
+    const DIGEST: &str = "bc36778cdcc227a861049955cbf6edab4ec81510";
+    let file = of_words(&[
+        &["SET", "n", "3"],
+        &["EVAL", DOUBLE, "1", "n"],
+        &["EVALSHA", DIGEST, "1", "n"],
+        &[
+            "EVAL",
+            "redis.call('select', 2) redis.call('publish', 'c', 'm') redis.call('set', 'far', ARGV[1])",
+            "0",
+            "x",
+        ],
+        &[
+            "EVAL",
+            "redis.call('set', 'half', 1) redis.call('lpush', 'n', 1) redis.call('del', 'n')",
+            "0",
+        ],
+    ]);
+    let (keys, report) = one(&file, None).unwrap();
+    assert_eq!(keys, ["2/far=x", "half=1", "n=12"]);
+    assert_eq!(report.failed_scripts.map(|(count, _)| count), Some(1));
+    let unknown = of_words(&[&["EVAL", "redis.pcall('ts.add', 'k', 1, 1)", "0"]]);
+    assert!(refused(&unknown).contains("the script calls ts.add"));
+}
+
+#[test]
+fn an_unreadable_end_is_left_out_only_within_the_allowed_size() {
+    let whole = of_words(&[&["SET", "a", "1"]]);
+    let open = of_words(&[&["MULTI"], &["SET", "b", "1"]]);
+    let directory = directory(&[("file", &[&whole[..], &open, &[0; 600]].concat())]);
+    let tail = open.len() as u64 + 600;
+    let load = |allowed| {
+        let mut loader = Loader::new(1, NOW, None).allow_corrupt_tail(allowed);
+        loader.load(
+            &directory.path().join("file"),
+            true,
+            &mut Progress::new("import", 0),
+        )?;
+        Ok::<_, TransferError>(loader.finish())
+    };
+    let loaded = load(tail).unwrap();
+    assert_eq!(
+        (keys(&loaded.keyspace), loaded.report.corrupt_bytes),
+        (vec!["a=1".into()], tail)
+    );
+    let refusal = load(tail - 1).map(drop).unwrap_err().to_string();
+    assert!(
+        refusal.contains(&format!("the last {tail} bytes")),
+        "{refusal}"
+    );
 }

@@ -1,6 +1,7 @@
 //! The resources that each shard takes to its thread, and that thread's main function.
 
 use super::Common;
+use super::preparation::StartData;
 use crate::glommio_host::adaptation::Gauge;
 use crate::glommio_host::balance::Balancer;
 use crate::glommio_host::clock::HostClock;
@@ -13,7 +14,6 @@ use crate::glommio_host::network::ConnectionCount;
 use crate::glommio_host::runtime::{Running, Runtime};
 use crate::glommio_host::workers::Workers;
 use crate::glommio_host::{GlommioHost, HostParts};
-use crate::import::Preload;
 use crate::memory::{BackgroundReclaimer, is_short};
 use crate::metrics::Board;
 use crate::spill_file::spill_file_in;
@@ -39,7 +39,7 @@ pub(super) struct ShardLaunch {
     parts: HostParts,
     pub(super) config: ShardConfig,
     pub(super) group: GroupMemory,
-    pub(super) preload: Vec<Preload>,
+    pub(super) data: StartData,
     directory: Arc<ServerDirectory>,
     pub(super) archive: Option<Arc<kevy_log::history::Archive>>,
     reclaimer: BackgroundReclaimer,
@@ -122,7 +122,7 @@ pub(super) fn launches(
                 tuning: Tuning::default(),
             },
             group: GroupMemory::default(),
-            preload: Vec::new(),
+            data: StartData::default(),
             directory: Arc::clone(&common.directory),
             archive: None,
             reclaimer: common.reclaimer.clone(),
@@ -169,10 +169,12 @@ impl ShardLaunch {
         if let Some(board) = self.board {
             shard.report_to(Box::new(board));
         }
-        let preloaded = self
-            .preload
-            .into_iter()
-            .try_for_each(|preload| preload.put_into(&mut shard));
+        let preloaded =
+            (self.data.parts.into_iter()).try_for_each(|part| shard.take_prepared(part));
+        if let Some(rest) = self.data.rest {
+            shard.await_prepared(rest);
+        }
+        let preloaded = preloaded.map_err(|error| io::Error::other(error.to_string()));
         let host = preloaded.and_then(|()| GlommioHost::new(self.parts));
         let outstanding = host
             .as_ref()

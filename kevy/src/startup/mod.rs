@@ -5,6 +5,7 @@
 pub(crate) mod config_file;
 pub(crate) mod container;
 pub(crate) mod cores;
+pub(crate) mod daemon;
 pub(crate) mod data_directory;
 pub(crate) mod logging;
 pub(crate) mod ports;
@@ -14,8 +15,14 @@ pub(crate) mod signals;
 pub(crate) mod usage;
 
 use crate::glommio_host::probe::Unfit;
+use kevy_config::Settings;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// Resolves a path of the settings. Redis works in its data directory, so a relative path starts there.
+fn in_data_directory(settings: &Settings, path: &str) -> PathBuf {
+    Path::new(&settings.server.dir).join(path)
+}
 
 /// Why the server does not start.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +81,14 @@ pub(crate) enum StartError {
     #[error("data directory {}: {error}", path.display())]
     Directory {
         /// The directory.
+        path: PathBuf,
+        /// The error from the operating system.
+        error: io::Error,
+    },
+    /// The log file cannot be opened.
+    #[error("cannot open the logfile {}: {error}. Create its directory, or set logfile \"\" to log to standard error", path.display())]
+    LogFile {
+        /// Its path.
         path: PathBuf,
         /// The error from the operating system.
         error: io::Error,

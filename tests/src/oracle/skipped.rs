@@ -26,7 +26,7 @@ const SKIPPED: &[(&[&str], &str)] = &[
         "differ by design",
     ),
     (
-        &["INCREX", "TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK"],
+        &["TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK"],
         "of Redis 8, and not in kevy",
     ),
     (

@@ -189,3 +189,83 @@ fn a_request_for_a_stream_is_refused_where_it_makes_no_sense() {
     assert!(matches!(client.run("EXEC").items(), [Reply::Error(_)]));
     assert_eq!(client.run("PING").text(), "PONG");
 }
+
+fn with_save_points() -> kevy_tests::server::Server {
+    let server = Spec::threads(2)
+        .durable()
+        .arg("--appendonly")
+        .arg("no")
+        .start();
+    run(&mut server.connect(), "SET old v");
+    server
+}
+
+fn await_copy(replica: &mut kevy_tests::connection::Connection, key: &str) {
+    let copied = kevy_tests::process::poll(|| {
+        (replica.ask(&["GET", key]) == Reply::bulk("v")).then_some(())
+    });
+    assert!(
+        copied.is_some(),
+        "{}",
+        replica.run("INFO replication").text()
+    );
+}
+
+#[test]
+fn a_primary_with_save_points_switches_its_log_on_and_lists_the_announced_address() {
+    let primary = with_save_points();
+    let flags = format!(
+        "--replicaof 127.0.0.1 {} --replica-announce-ip replica.example --slave-announce-port 7",
+        primary.port()
+    );
+    let replica = flags
+        .split(' ')
+        .fold(Spec::threads(1).durable(), Spec::arg)
+        .start();
+    await_copy(&mut replica.connect(), "old");
+    let mut client = primary.connect();
+    let info = client.run("INFO replication").text();
+    assert!(info.contains("slave0:ip=replica.example,port=7,"), "{info}");
+    run(&mut client, "SET new v");
+    await_copy(&mut replica.connect(), "new");
+
+    let (_, directory) = primary.stop(kevy_tests::process::Signal::KILL);
+    let primary = Spec::threads(2)
+        .durable()
+        .arg("--appendonly")
+        .arg("no")
+        .start_in(directory);
+    assert_eq!(primary.connect().run("DBSIZE"), Reply::Integer(2));
+}
+
+#[test]
+fn a_primary_with_save_points_takes_a_redis_as_its_replica() {
+    let (primary, redis) = (with_save_points(), kevy_tests::server::Redis::start());
+    let mut replica = redis.connect();
+    run(
+        &mut replica,
+        &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
+    );
+    await_copy(&mut replica, "old");
+}
+
+#[test]
+fn a_redis_lists_kevy_under_its_announced_address() {
+    let redis = kevy_tests::server::Redis::start();
+    let flags = format!(
+        "--replicaof 127.0.0.1 {} --replica-announce-ip replica.example --replica-announce-port 7",
+        redis.port()
+    );
+    let _replica = flags
+        .split(' ')
+        .fold(Spec::threads(1).durable(), Spec::arg)
+        .start();
+    let is_listed = || {
+        redis
+            .connect()
+            .run("INFO replication")
+            .text()
+            .contains("slave0:ip=replica.example,port=7,")
+    };
+    assert!(kevy_tests::process::poll(|| is_listed().then_some(())).is_some());
+}

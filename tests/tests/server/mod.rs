@@ -8,6 +8,7 @@ mod command_table;
 mod compression;
 mod connections;
 mod container;
+mod daemon;
 mod databases;
 mod dump;
 mod eviction;

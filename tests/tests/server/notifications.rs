@@ -180,3 +180,33 @@ fn expiry_and_eviction_are_told() {
         );
     }
 }
+
+#[test]
+fn a_value_that_replaces_another_is_announced_with_its_change_of_type() {
+    let server = Spec::threads(3).start();
+    let (mut client, mut listener) = (server.connect(), server.connect());
+    client.run("CONFIG SET notify-keyspace-events Koc");
+    listener.run("SUBSCRIBE __keyspace@0__:k end");
+    listener.read().unwrap();
+    for line in ["SET a 1", "SET b 1", "SADD s 1", "RPUSH l 1"] {
+        client.run(line);
+    }
+    for (line, expected) in [
+        ("SET k 1", ""),
+        ("INCR k", ""),
+        ("SET k 2 EX 100", "overwritten"),
+        ("MSET k 1 a 1", "overwritten"),
+        ("SUNIONSTORE k s", "overwritten type_changed"),
+        ("SUNIONSTORE k s", "overwritten"),
+        ("COPY l k REPLACE", "overwritten type_changed"),
+        ("BITOP OR k a", "overwritten type_changed"),
+        ("RENAME b k", "overwritten"),
+        ("SUNIONSTORE k none", ""),
+    ] {
+        client.run(line);
+        client.run("PUBLISH end end");
+        let events = std::iter::repeat_with(|| listener.read().unwrap().items()[2].text());
+        let events: Vec<_> = events.take_while(|event| event != "end").collect();
+        assert_eq!(events.join(" "), expected, "{line}");
+    }
+}

@@ -13,13 +13,16 @@ use tempfile::TempDir;
 fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("redis.conf");
-    let text = b"# Gr\xf6\xdfe\nbind 127.0.0.1 -::1\nprotected-mode yes\ndaemonize yes\nlogfile /nowhere/log\nappendonly no\n";
+    let text = b"# Gr\xf6\xdfe\nbind 127.0.0.1 -::1\nprotected-mode yes\nio-threads 4\npidfile /nowhere/pid\nappendonly no\n";
     std::fs::write(&path, text).unwrap();
     let spec = Spec::threads(2).durable().arg(&path);
     let server = spec.clone().start();
     let mut client = server.connect();
     assert_eq!(client.run("SET k v"), Reply::ok());
-    assert_eq!(client.run("CONFIG SET maxmemory 1gb"), Reply::ok());
+    assert_eq!(
+        client.run("CONFIG SET maxmemory 1gb repl-timeout 99"),
+        Reply::ok()
+    );
     assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
     assert!(
         std::fs::read(&path)
@@ -30,6 +33,10 @@ fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
     let server = spec.start_in(data);
     let mut client = server.connect();
     assert_eq!(client.run("GET k").text(), "v");
+    assert_eq!(
+        client.run("CONFIG GET repl-timeout").items()[1].text(),
+        "99"
+    );
     assert_eq!(
         client.run("CONFIG GET maxmemory").items()[1].text(),
         "1073741824"
@@ -235,5 +242,51 @@ fn redis_starts_with_a_file_in_which_every_live_setting_and_the_role_were_rewrit
                 .ok()
         });
         assert_eq!(found.expect("Redis answers").items()[0].text(), role);
+    }
+}
+
+#[test]
+fn config_set_takes_each_setting_that_redis_changes_while_it_runs() {
+    let (redis, kevy) = (Redis::start(), Spec::threads(2).start());
+    let (mut redis, mut kevy) = (redis.connect(), kevy.connect());
+    let all = redis.run("CONFIG GET *");
+    for [name, value] in all.items().as_chunks().0 {
+        let request = ["CONFIG", "SET", &name.text(), &value.text()];
+        let is_refused = request[2] == "port" || request[2].starts_with("tls-");
+        if !is_refused && redis.ask(&request) == Reply::ok() {
+            assert_eq!(kevy.ask(&request), Reply::ok(), "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn a_configuration_is_read_from_standard_input_alone_or_after_a_file() {
+    let directory = TempDir::new().unwrap();
+    std::fs::write(directory.path().join("redis.conf"), "hz 20\ntimeout 7\n").unwrap();
+    std::fs::write(directory.path().join("input"), "hz 30\nmaxclients 40\n").unwrap();
+    for (arguments, expected) in [
+        (
+            &["-", "--maxclients", "50"][..],
+            &["hz = 30", "port = 6379", "maxclients = 50"],
+        ),
+        (
+            &["redis.conf", "--save", "9", "9", "-"],
+            &["hz = 30", "timeout = 7", "maxclients = 40"],
+        ),
+    ] {
+        let mut command = kevy_tests::server::bare_kevy();
+        command
+            .args(arguments)
+            .arg("check-config")
+            .current_dir(&directory);
+        let input = std::fs::File::open(directory.path().join("input")).unwrap();
+        let output = command.stdin(input).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            expected
+                .iter()
+                .all(|wanted| text.lines().any(|line| line == *wanted)),
+            "{output:?}"
+        );
     }
 }

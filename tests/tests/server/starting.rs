@@ -179,28 +179,84 @@ fn sighup_is_ignored() {
 }
 
 #[test]
-fn a_signal_during_the_import_at_the_start_ends_it_cleanly() {
-    let directory = tempfile::tempdir().unwrap();
-    // Opening a pipe without a writer blocks, so the import never ends.
-    let mut fifo = std::process::Command::new("mkfifo");
-    fifo.arg(directory.path().join("dump.rdb"));
-    kevy_tests::clients::succeed(fifo);
-    let (ports, files) = (
-        kevy_tests::ports::free_ports(1),
-        tempfile::tempdir().unwrap(),
+fn probes_are_answered_during_an_import_and_a_signal_ends_it_without_a_save() {
+    for appendonly in ["yes", "no"] {
+        let directory = tempfile::tempdir().unwrap();
+        // Opening a pipe without a writer blocks, so the import never ends.
+        let (mut fifo, dump) = (
+            std::process::Command::new("mkfifo"),
+            directory.path().join("dump.rdb"),
+        );
+        fifo.arg(&dump);
+        kevy_tests::clients::succeed(fifo);
+        let (ports, files) = (
+            kevy_tests::ports::free_ports(1),
+            tempfile::tempdir().unwrap(),
+        );
+        let mut command = kevy_tests::server::bare_kevy();
+        command.args([
+            "--threads",
+            "2",
+            "--appendonly",
+            appendonly,
+            "--port",
+            &ports.first().to_string(),
+        ]);
+        command.arg("--dir").arg(directory.path());
+        let mut process = Process::spawn("kevy", command, files.path());
+        let mut client = poll(|| kevy_tests::connection::Connection::connect(ports.first()).ok())
+            .expect("the port is bound before the import");
+        for line in ["PING", "GET k", "SET k v", "SAVE", "BGSAVE"] {
+            assert!(client.run(line).error().starts_with("LOADING"), "{line}");
+        }
+        assert_eq!(super::info(&mut client, "persistence", "loading"), "1");
+        assert_eq!(
+            super::info(&mut client, "persistence", "loading_loaded_perc"),
+            "0.00"
+        );
+        process.signal(Signal::TERM);
+        assert_eq!(process.wait().code(), Some(0), "{}", process.words());
+        assert!(!dump.is_file(), "the dump was replaced");
+    }
+}
+
+#[test]
+fn a_dump_that_is_loaded_beside_clients_is_whole_and_saved_again() {
+    const KEYS: i64 = 30_000;
+    let spec = Spec::threads(3).durable().arg("--appendonly").arg("no");
+    let mut server = spec.clone().start();
+    kevy_tests::contents::run(
+        &mut server.connect(),
+        &format!("DEBUG POPULATE {KEYS} key 200"),
     );
-    let mut command = kevy_tests::server::bare_kevy();
-    command.args([
-        "--threads",
-        "1",
-        "--port",
-        &ports.first().to_string(),
-        "--dir",
-    ]);
-    command.arg(directory.path());
-    let mut process = Process::spawn("kevy", command, files.path());
-    poll(|| std::net::TcpStream::connect(("127.0.0.1", ports.first())).ok())
-        .expect("the port is bound before the import");
-    process.signal(Signal::TERM);
-    assert_eq!(process.wait().code(), Some(0), "{}", process.words());
+    for round in 0..2 {
+        server = spec.clone().start_in(server.stop(Signal::TERM).1);
+        let mut client = server.connect();
+        assert_eq!(client.run("DBSIZE").integer(), KEYS + round);
+        kevy_tests::contents::run(&mut client, &format!("SET more:{round} v"));
+    }
+}
+
+#[test]
+fn it_starts_however_few_rings_the_kernel_allows() {
+    const ALLOWANCE: &str = r"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <sys/syscall.h>
+long syscall(long number, long a, long b, long c, long d, long e, long f) {
+    static int rings;
+    if (number == SYS_io_uring_setup && __atomic_add_fetch(&rings, 1, __ATOMIC_SEQ_CST) > RINGS) return errno = ENOMEM, -1;
+    long (*real)(long, ...) = dlsym(RTLD_NEXT, NAME);
+    return real(number, a, b, c, d, e, f);
+}";
+    for rings in 0..4 {
+        let folder = tempfile::tempdir().unwrap();
+        let source = ALLOWANCE
+            .replace("RINGS", &rings.to_string())
+            .replace("NAME", "\"syscall\"");
+        let library = kevy_tests::process::compile_library(&source, folder.path());
+        let server = Spec::threads(2).durable().preload(library).start();
+        kevy_tests::contents::run(&mut server.connect(), "SET k v");
+    }
 }

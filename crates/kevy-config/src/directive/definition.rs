@@ -20,6 +20,8 @@ pub struct Directive {
     pub name: &'static str,
     /// Redis's older or near-equivalent name for the setting, if any. `CONFIG GET` shows both names, and either may be set.
     pub alias: Option<&'static str>,
+    /// A still older name, in the unit of `alias`.
+    pub old_alias: Option<&'static str>,
     /// The factor from the alias's unit to the setting's own: 1000 where Redis counts seconds and kevy milliseconds.
     pub alias_factor: i64,
     /// How its value is written, bounded and stored.
@@ -57,12 +59,14 @@ impl Directive {
     }
 
     fn is_in_other_units(&self, name: &str) -> bool {
-        self.alias_factor != 1 && self.alias == Some(name)
+        self.alias_factor != 1 && name != self.name
     }
 
     /// The setting's names in `CONFIG`. Each is also a `redis.conf` directive, a flag and, in upper case, an environment variable.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone + use<> {
-        core::iter::once(self.name).chain(self.alias)
+        core::iter::once(self.name)
+            .chain(self.alias)
+            .chain(self.old_alias)
     }
 
     /// Describes the valid values, for messages and documentation.

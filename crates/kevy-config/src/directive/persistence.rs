@@ -102,6 +102,18 @@ pub(super) static ROWS: &[Directive] = &[
     },
     Directive {
         section: "persistence",
+        key: "aof_load_corrupt_tail_max_size",
+        name: "aof-load-corrupt-tail-max-size",
+        kind: Kind::Memory {
+            min: 0,
+            max: I64_MAX as u64,
+            field: plain!(persistence.aof_load_corrupt_tail_max_size),
+        },
+        about: "The first start leaves out an unreadable end of Redis's append-only file if it is no longer than this.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
         key: "stop_writes_on_bgsave_error",
         name: "stop-writes-on-bgsave-error",
         kind: Kind::Switch(plain!(persistence.stop_writes_on_bgsave_error)),

@@ -5,7 +5,8 @@ use super::super::replication::parse_upstream;
 use super::definition::Directive;
 use super::fields::{choice, number, optional_number, plain};
 use super::{I32_MAX, I64_MAX, Live, RESTART, ROW};
-use crate::value::{Field, Kind};
+use crate::value::{Field, Invalid, Kind};
+use kevy_proto::replication::is_announced_host;
 
 pub(super) static ROWS: &[Directive] = &[
     Directive {
@@ -111,8 +112,40 @@ pub(super) static ROWS: &[Directive] = &[
         key: "replica_announced",
         name: "replica-announced",
         kind: Kind::Switch(plain!(replication.replica_announced)),
-        live: Live::Fixed(RESTART),
         about: "Redis Sentinel offers this replica to its clients. A member of a group cannot turn this off.",
+        ..ROW
+    },
+    Directive {
+        section: "replication",
+        key: "replica_announce_ip",
+        name: "replica-announce-ip",
+        alias: Some("slave-announce-ip"),
+        kind: Kind::Notation {
+            parse: |settings, text| {
+                if !text.is_empty() && !is_announced_host(text.as_bytes()) {
+                    return Err(Invalid::Because("not an address or a host name"));
+                }
+                settings.replication.announce_ip = text.into();
+                Ok(())
+            },
+            show: |settings| settings.replication.announce_ip.clone(),
+            expects: "an address or a host name, or an empty text",
+        },
+        about: "The host under which the primary lists this replica, from its next connection on. Empty: the address that it connects from.",
+        ..ROW
+    },
+    Directive {
+        section: "replication",
+        key: "replica_announce_port",
+        name: "replica-announce-port",
+        alias: Some("slave-announce-port"),
+        kind: Kind::Integer {
+            min: 0,
+            max: u16::MAX as i64,
+            unit: "",
+            field: number!(replication.announce_port: u16),
+        },
+        about: "The port under which the primary lists this replica, from its next connection on. 0: `port`.",
         ..ROW
     },
     Directive {
@@ -134,6 +167,7 @@ pub(super) static ROWS: &[Directive] = &[
         key: "min_replicas_max_lag_ms",
         name: "min-replicas-max-lag-ms",
         alias: Some("min-replicas-max-lag"),
+        old_alias: Some("min-slaves-max-lag"),
         alias_factor: 1000,
         kind: Kind::Integer {
             min: 0,

@@ -62,6 +62,8 @@ impl Directive {
             "loglevel" if text.eq_ignore_ascii_case("nothing") => {
                 self.kind.set(settings, "warning")?;
             }
+            "pidfile" if text.is_empty() => settings.server.pidfile = None,
+            "logfile" if text.is_empty() => settings.server.logfile = None,
             "unixsocket" if text.is_empty() => settings.server.unixsocket = None,
             _ if self.is_auto(text) => settings.replication.min_replicas_to_write = None,
             _ => self.kind.set(settings, text)?,

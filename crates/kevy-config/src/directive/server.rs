@@ -9,7 +9,7 @@ use crate::value::{Field, Kind};
 /// Longest path of a Unix socket: `sun_path` holds 108 bytes, the last of them zero (unix(7)).
 const SOCKET_PATH_MAX_BYTES: usize = 107;
 /// The longest `dir`, well below `PATH_MAX` so that file names can be appended.
-const DIR_MAX_BYTES: usize = 1024;
+const PATH_MAX_BYTES: usize = 1024;
 /// The minimum of `proto-max-bulk-len` and `client-query-buffer-limit`, as in Redis.
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1 << 20;
 
@@ -147,7 +147,6 @@ pub(super) static ROWS: &[Directive] = &[
             unit: "seconds",
             field: number!(server.tcp_keepalive: u32),
         },
-        live: Live::Fixed(RESTART),
         about: "Time between TCP keepalive probes on client connections. 0: none.",
         ..ROW
     },
@@ -235,7 +234,7 @@ pub(super) static ROWS: &[Directive] = &[
         env: Some("KEVY_DIR"),
         name: "dir",
         kind: Kind::Text {
-            max_bytes: DIR_MAX_BYTES,
+            max_bytes: PATH_MAX_BYTES,
             what: "a path",
             field: Field {
                 read: |settings| Some(settings.server.dir.clone()),
@@ -244,6 +243,41 @@ pub(super) static ROWS: &[Directive] = &[
         },
         live: Live::Protected,
         about: "Data directory.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "daemonize",
+        name: "daemonize",
+        kind: Kind::Switch(plain!(server.daemonize)),
+        live: Live::Immutable,
+        about: "Go on in the background once the ports are open. Without a logfile, the log is lost from then on. It has no effect under a systemd unit of `Type=notify`.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "pidfile",
+        name: "pidfile",
+        kind: Kind::Text {
+            max_bytes: PATH_MAX_BYTES,
+            what: "a path",
+            field: optional_text!(server.pidfile),
+        },
+        live: Live::Immutable,
+        about: "A file that holds the process id while the server runs. With daemonize, the default is `/var/run/redis.pid`. A relative path starts at dir.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "logfile",
+        name: "logfile",
+        kind: Kind::Text {
+            max_bytes: PATH_MAX_BYTES,
+            what: "a path",
+            field: optional_text!(server.logfile),
+        },
+        live: Live::Immutable,
+        about: "Append the log to this file instead of standard error. It may be rotated at any time, without a signal. A relative path starts at dir.",
         ..ROW
     },
     Directive {

@@ -1,9 +1,9 @@
 //! `redis.conf`: a directive and its arguments on each line, quoted as in an inline request.
 
-use super::{INCLUDE, takes_several_words};
+use super::{INCLUDE, STANDARD_INPUT, takes_several_words};
 use crate::configuration::Include;
 use crate::fault::{Origin, plain, quoted};
-use crate::sources::{ConfigFile, Draft, Inputs};
+use crate::sources::{ConfigFile, Draft, Inputs, variable};
 use crate::text::was_utf8;
 use kevy_proto::resp::{Decoded, Decoder};
 
@@ -25,7 +25,7 @@ pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {
     let mut lines = lines(&file.text).map(directive_of);
     match lines.find(|line| is_setting(line)) {
         _ if name.rsplit('.').next() == Some("toml") => false,
-        None => matches!(name, "redis.conf" | "valkey.conf"),
+        None => matches!(name, "redis.conf" | "valkey.conf" | STANDARD_INPUT),
         Some(line) => line.split_once([' ', '\t']).is_some_and(|(word, rest)| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
             word.chars().all(is_plain) && !rest.trim_start().starts_with(['=', '.'])
@@ -73,6 +73,13 @@ pub(super) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, ()
         .map(|name| (name.to_ascii_lowercase(), words.collect())))
 }
 
+/// The value of a flag or a variable. If it may have several words, Redis reads it like the rest of a line, so that `""` is empty.
+pub(crate) fn unquoted(name: &str, value: &str) -> String {
+    let words = split_line(&format!("{name} {value}")).ok().flatten();
+    (words.filter(|_| takes_several_words(name) && !value.contains(char::is_control)))
+        .map_or_else(|| value.into(), |(_, words)| words.join(" "))
+}
+
 /// The parser state that carries over between lines and included files.
 struct Reading<'a> {
     include: Include<'a>,
@@ -86,8 +93,14 @@ impl Draft {
     /// defaults stay: like other flags, `--include` does not change them.
     pub(crate) fn read_redis_confs(&mut self, inputs: &Inputs, include: Include<'_>) {
         let file = inputs.file.as_ref().filter(|file| is_redis_conf(file));
-        let flags = || inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
-        self.settings.launch.has_include_flag = flags().next().is_some();
+        let name = variable(INCLUDE);
+        let variables = (inputs.environment.iter()).filter(|it| it.0 == name && !it.1.is_empty());
+        let flags = inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
+        let included: Vec<_> = variables
+            .map(|(name, path)| (path, Origin::Environment(name.clone())))
+            .chain(flags.map(|(_, path)| (path, Origin::Flag(format!("--{INCLUDE}")))))
+            .collect();
+        self.settings.launch.has_include_flag = !included.is_empty();
         if file.is_some() {
             self.deferred.has_redis_defaults = true;
             for (name, value) in REDIS_DEFAULTS {
@@ -102,8 +115,8 @@ impl Draft {
         if let Some(file) = file {
             self.read_lines(file, &mut reading);
         }
-        for (_, path) in flags() {
-            self.include(path, Origin::Flag(format!("--{INCLUDE}")), &mut reading);
+        for (path, origin) in included {
+            self.include(path, origin, &mut reading);
         }
     }
 
@@ -149,18 +162,26 @@ impl Draft {
         let value = words.join(" ");
         match name {
             INCLUDE => self.include(&value, origin, reading),
-            "save" => {
-                // As in Redis, `save` lines add up, and an empty one clears the earlier ones.
-                let earlier = if value.is_empty() { "" } else { &reading.save };
-                let all = format!("{earlier} {value}");
-                let faults = self.faults.len();
-                self.set_by_name(name, all.trim(), origin);
-                // An invalid line is not kept, or each later `save` line would repeat its fault.
-                if self.faults.len() == faults {
-                    reading.save = all;
-                }
-            }
+            "save" => self.add_save_points(&mut reading.save, &value, origin),
             _ => self.set_by_name(name, &value, origin),
+        }
+    }
+
+    /// Adds save points to the `earlier` ones, as Redis does. An empty value clears them.
+    pub(crate) fn add_save_points(&mut self, earlier: &mut String, value: &str, origin: Origin) {
+        let all = format!(
+            "{} {value}",
+            if value.is_empty() {
+                ""
+            } else {
+                earlier.as_str()
+            }
+        );
+        let faults = self.faults.len();
+        self.set_by_name("save", all.trim(), origin);
+        // An invalid value is not kept, or each later one would repeat its fault.
+        if self.faults.len() == faults {
+            *earlier = all;
         }
     }
 

@@ -4,58 +4,35 @@
 //! last kind prevents the server from starting.
 
 mod file;
+mod ignored;
 mod rewrite;
 
 use super::configuration::is_file_name;
-use super::constants::CONSTANTS;
+use super::constants::{CONSTANTS, UNSUPPORTED};
 use super::credentials;
 use super::fault::{Origin, nearest, plain, quoted};
 use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
 use super::value::Kind;
-use super::{RedisFileChoice, ReplicationRole};
+use super::{Live, RedisFileChoice, ReplicationRole};
 use crate::directive::row::row_named;
 use crate::rows;
-pub(super) use file::is_redis_conf;
+pub(super) use file::{is_redis_conf, unquoted};
+pub(super) use ignored::{Ignored, IgnoredValues};
 pub(super) use rewrite::{has_includes, rewritten_conf, with_text};
 
-/// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
-const IGNORED: &str = include_str!("ignored.txt");
-/// The name of `[replication] single_source`, which is ignored like those directives, because a replica always reads one stream.
+/// The name of `[replication] single_source`, which is ignored, because a replica always reads one stream.
 pub(crate) const SINGLE_SOURCE: &str = "replication-single-source";
 /// The directive, and the flag, that names further files.
 pub const INCLUDE: &str = "include";
-/// Directives that stand for a setting of another name.
-const TRANSLATED: [&str; 3] = [
-    "min-slaves-max-lag",
-    "cluster-replica-no-failover",
-    "cluster-slave-no-failover",
-];
+/// The name that stands for standard input in place of a file.
+pub const STANDARD_INPUT: &str = "-";
+pub(crate) const PROTECTED_MODE: &str = "protected-mode";
+/// The directive that stands for `replica-priority 0`.
+pub(crate) const NO_FAILOVER: &str = "cluster-replica-no-failover";
+pub(crate) const UNPROTECTED: &str = "protected-mode admits only local clients, and kevy would admit all that reach the addresses of bind";
 /// Security directives that kevy cannot honour. Every `tls-*` is treated the same way.
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
-/// Directives that protect data or readers in a way that kevy lacks, unless they have the given value, and what to do instead.
-const UNSUPPORTED: [(&str, &str, &str); 4] = [
-    (
-        "hide-user-data-from-log",
-        "no",
-        "kevy's log can name keys and commands, so restrict access to it, then remove this setting",
-    ),
-    (
-        "import-mode",
-        "no",
-        "kevy expires and evicts keys during an import by clients, so use REPLICAOF or `kevy import`, and remove this setting",
-    ),
-    (
-        "unixsocketgroup",
-        "",
-        "put the socket into a directory that has that group and the setgid bit, then remove this setting",
-    ),
-    (
-        "cluster-allow-pubsubshard-when-down",
-        "yes",
-        "kevy serves shard channels on every running member, so remove this setting",
-    ),
-];
 /// The directives that name the Redis data files to import at the first start, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
 /// Redis's save points, on which `appendonly no` relies unless `save` is set.
@@ -96,16 +73,16 @@ pub(super) struct DeferredDirectives {
 
 /// The Redis directives that kevy recognizes although they are not in its table. `tls-*` is not included.
 pub fn other_names() -> impl Iterator<Item = &'static str> {
-    let constants = CONSTANTS.iter().map(|constant| constant.name);
-    constants
-        .chain(credentials::NAMES.into_iter().flatten())
-        .chain(PROTECTIONS)
-        .chain(UNSUPPORTED.map(|(name, ..)| name))
-        .chain(TRANSLATED)
-        .chain(FILE_NAMES)
-        .chain(IGNORED.split_ascii_whitespace())
-        .chain([SINGLE_SOURCE])
-        .filter(|name| row_named(name).is_none())
+    let constants = CONSTANTS.iter().chain(&UNSUPPORTED);
+    (constants
+        .map(|constant| constant.name)
+        .filter(|name| !is_for_tls(name)))
+    .chain(credentials::NAMES.into_iter().flatten())
+    .chain(PROTECTIONS)
+    .chain(FILE_NAMES)
+    .chain(Ignored::all().flat_map(|ignored| ignored.names().iter().copied()))
+    .chain([SINGLE_SOURCE])
+    .filter(|name| row_named(name).is_none())
 }
 
 /// Whether the directive is one of those for TLS.
@@ -116,7 +93,12 @@ pub fn is_for_tls(name: &str) -> bool {
 /// Whether the value of a directive may have several words.
 pub fn takes_several_words(name: &str) -> bool {
     // These settings have a notation of their own, but it is a single word.
-    let single = ["dbfilename", "maxmemory-clients", crate::metrics::NAME];
+    let single = [
+        "dbfilename",
+        "maxmemory-clients",
+        "replica-announce-ip",
+        crate::metrics::NAME,
+    ];
     let row = row_named(&name.to_ascii_lowercase()).filter(|row| !single.contains(&row.name));
     match row.map(|row| &row.kind) {
         Some(Kind::Addresses(_) | Kind::OutputLimits(_) | Kind::Notation { .. }) => true,
@@ -128,6 +110,7 @@ pub fn takes_several_words(name: &str) -> bool {
                 | "user"
                 | "rename-command"
                 | "oom-score-adj-values"
+                | "cluster-slot-stats-enabled"
                 | "loadmodule"
         ),
     }
@@ -158,12 +141,15 @@ impl Draft {
         if self.settings.replication.credentials.set(name, value) {
             return;
         }
+        if let Some(directive) = Ignored::named(name) {
+            // A value that Redis would refuse is no reason to refuse the start, since it changes nothing.
+            _ = self.settings.ignored.set(directive, value);
+        }
         let is = |word: &str| value.eq_ignore_ascii_case(word);
         match name {
             "replicaof" | "slaveof" => self.follow(value, origin),
             "protected-mode" if is("yes") => self.deferred.protected_mode = Some(origin),
             "protected-mode" if is("no") => self.deferred.protected_mode = None,
-            "min-slaves-max-lag" => self.set_by_name("min-replicas-max-lag", value, origin),
             "cluster-replica-no-failover" | "cluster-slave-no-failover"
                 if is("yes") || is("no") =>
             {
@@ -176,25 +162,24 @@ impl Draft {
             // Nothing to set: kevy notifies systemd whenever `NOTIFY_SOCKET` is set.
             "supervised" if is("systemd") || is("auto") => {}
             "requirepass" | "aclfile" if value.is_empty() => {}
-            "tls-port" if is("0") => {}
-            "tls-replication" | "tls-cluster" if is("no") => {}
             "user" if is_open_default_user(value) => {}
             "requirepass" | "aclfile" | "user" => {
                 self.refuse_protection(name, "authentication", origin);
             }
             "loadmodule" => self.load_module(value, origin),
             "rename-command" => self.refuse_protection(name, "way to hide commands", origin),
+            _ if (CONSTANTS.iter().chain(&UNSUPPORTED))
+                .any(|it| it.name == name && is(it.value)) => {}
             _ if is_for_tls(name) => self.refuse_protection(name, "TLS", origin),
-            _ if let Some((_, harmless, advice)) = UNSUPPORTED.iter().find(|it| it.0 == name) => {
-                if !is(harmless) {
-                    let problem = format!(
-                        "{name} {} promises a protection that kevy lacks",
-                        quoted(value)
-                    );
-                    self.fault(origin, problem, *advice);
-                }
+            _ if let Some(unsupported) = UNSUPPORTED.iter().find(|it| it.name == name)
+                && let Live::Fixed(advice) = unsupported.live =>
+            {
+                let problem = format!(
+                    "{name} {} promises a protection that kevy lacks",
+                    quoted(value)
+                );
+                self.fault(origin, problem, advice);
             }
-            _ if CONSTANTS.iter().any(|it| it.name == name && is(it.value)) => {}
             _ => self.ignore(name, origin),
         }
     }
@@ -313,7 +298,7 @@ impl Draft {
         match deferred.protected_mode {
             Some(origin) if self.settings.reachable_from_outside() => self.fault(
                 origin,
-                "protected-mode admits only local clients, and kevy would admit all that reach the addresses of bind".into(),
+                UNPROTECTED.into(),
                 "bind loopback addresses only, or set protected-mode no",
             ),
             None if deferred.has_redis_defaults && self.origin_of(&["bind"]) == Origin::Default => {

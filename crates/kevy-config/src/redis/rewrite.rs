@@ -22,7 +22,26 @@ const ROLE_NAMES: [&str; 2] = ["replication-role", "replication-upstream"];
 /// The `redis.conf` part of [`Settings::rewritten`], which then verifies the result.
 pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, String> {
     // A file that gets its first line for `appendonly` or `save` also gets Redis's default for the other. The second pass corrects that.
-    with_changes(&with_changes(text, wanted)?, wanted)
+    with_changes(&with_changes(&with_ignored(text, wanted)?, wanted)?, wanted)
+}
+
+/// Writes the ignored directives whose values differ from those that `text` gives.
+fn with_ignored(text: &str, wanted: &Settings) -> Result<String, String> {
+    let (before, mut text) = (resolved(text, wanted)?, text.to_owned());
+    for directive in wanted.ignored.changed_from(&before.ignored) {
+        let (names, value) = (directive.names(), wanted.ignored.get(directive));
+        let in_file = names.iter().find(|name| is_in_file(&text, name));
+        let name = in_file.unwrap_or(&names[0]);
+        let mark = if in_file.is_some() { "" } else { KEVY_ONLY };
+        let line = mark.to_owned() + &line_of(name, value, takes_several_words(name));
+        text = with_lines(&text, names, vec![line]);
+    }
+    Ok(text)
+}
+
+/// Whether Redis reads this directive in the file, which shows that the file's Redis version understands it.
+fn is_in_file(text: &str, name: &str) -> bool {
+    lines(text).any(|line| !line.trim().starts_with('#') && name_of(line) == name)
 }
 
 /// Writes the settings that differ from those that `text` gives.
@@ -128,14 +147,11 @@ fn lines_of(row: Row, wanted: &Settings, text: &str) -> Vec<String> {
         takes_several_words(row.name),
     );
     let kevy_line = KEVY_ONLY.to_owned() + &line_of(row.name, &exact, may_have_spaces);
-    // A directive that is already in the file is one that the file's Redis version understands.
-    let is_in_file =
-        |name: &str| lines(text).any(|line| !line.trim().starts_with('#') && name_of(line) == name);
     let is_known = |name: &&str| {
         IN_REDIS_7
             .split_ascii_whitespace()
             .any(|known| known == *name)
-            || IN_SOME_REDIS.contains(name) && is_in_file(name)
+            || IN_SOME_REDIS.contains(name) && is_in_file(text, name)
     };
     let Some(name) = row.names().find(is_known) else {
         return vec![kevy_line];

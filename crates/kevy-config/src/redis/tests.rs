@@ -156,6 +156,7 @@ fn a_redis_conf_converted_to_toml_gives_the_same_settings() {
     // Only a `redis.conf` implies that Redis would not have loaded an append-only file.
     assert_eq!(second.launch.redis_file, RedisFileChoice::Newer);
     second.launch.redis_file = RedisFileChoice::NewerOrNone;
+    second.ignored = first.settings.ignored.clone();
     assert_eq!(second, first.settings);
 }
 
@@ -228,7 +229,7 @@ fn protective_directives_under_other_names_are_honoured() {
 
 #[test]
 fn a_protection_that_kevy_lacks_refuses_the_start_only_if_it_is_turned_on() {
-    for (name, harmless, _) in UNSUPPORTED {
+    for (name, harmless) in UNSUPPORTED.map(|it| (it.name, it.value)) {
         assert!(warnings(&format!("appendonly yes\n{name} \"{harmless}\"")).is_empty());
         let other = if harmless == "yes" { "no" } else { "yes" };
         let text = format!("{name} {other}");
@@ -249,10 +250,10 @@ fn a_protection_that_kevy_lacks_refuses_the_start_only_if_it_is_turned_on() {
 fn ignored_directives_give_one_warning() {
     assert_eq!(
         warnings(
-            "appendonly yes\ndaemonize no\nio-threads 4\ndaemonize yes\nio-threads 2\nmasterauth secret\npidfile x"
+            "appendonly yes\nsupervised no\nio-threads 4\nsupervised upstart\nio-threads 2\nmasterauth secret\nsearch-workers 2"
         ),
         [
-            "redis.conf:3: from here on, directives that kevy does not have are ignored: io-threads, daemonize, pidfile; remove them to silence this warning"
+            "redis.conf:3: from here on, directives that kevy does not have are ignored: io-threads, supervised, search-workers; remove them to silence this warning"
         ]
     );
 }

@@ -318,6 +318,7 @@ fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8], from: Derivation<'_>) 
         }
         return;
     }
+    access.note_overwrite();
     access.set_encoded(value, Encoding::Raw, Expiry::Never);
     access.note_event(EventClasses::STRING, "set");
     if ctx

@@ -8,7 +8,7 @@ use kevy_proto::resp::Args;
 pub fn reads_clock(command: &Command, args: Args<'_>) -> bool {
     match command.name {
         "set" => args.len() > 4,
-        "setex" | "psetex" | "msetex" | "getex" | "hsetex" | "hgetex" | "restore"
+        "setex" | "psetex" | "msetex" | "getex" | "hsetex" | "hgetex" | "increx" | "restore"
         | "restore-asking" | "xadd" | "xreadgroup" | "xclaim" | "xautoclaim" | "xpending" => true,
         name => {
             // The name of a subcommand does not show its container.

@@ -90,6 +90,7 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if passed {
         remove(cx, key);
     } else {
+        let before = cx.keyspace.replaced_type(key, cx.now, cx.effects);
         let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
         let first = cx.effects.len();
         emit_effects(cx.effects, (key, &logged), value.string(), deadline);
@@ -100,7 +101,7 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         access.set_loaded(value, deadline);
         access.set_access(options.idle_seconds, options.frequency);
         access.note_event(EventClasses::GENERIC, "restore");
-
+        cx.keyspace.note_replaced(key, before);
         cx.effects
             .label_cause(cx.effects.len() - first, key, "restore");
     }

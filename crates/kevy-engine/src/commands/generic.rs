@@ -221,6 +221,7 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
         });
     }
     // Remove an expired destination first, so that its expiry is logged and counted.
+    let before = cx.keyspace.replaced_type(to, cx.now, cx.effects);
     cx.keyspace.remove(to, cx.now, cx.effects);
     cx.keyspace.rename(from, to);
     if is_by_name {
@@ -243,6 +244,7 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
         .note_event(EventClasses::GENERIC, "rename_from", from);
     cx.keyspace
         .note_event(EventClasses::GENERIC, "rename_to", to);
+    cx.keyspace.note_replaced(to, before);
 }
 
 /// Stores the result of `COPY` in the selected database, replacing any existing value. If `request` (the source database and the `COPY`
@@ -332,6 +334,7 @@ fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         };
         let is_derived = cx.keyspace.derives(copied.entry().memory_bytes(), request);
         cx.keyspace.select(database);
+        let before = cx.keyspace.replaced_type(to, cx.now, cx.effects);
         place(
             cx,
             copied.with_database(database),
@@ -341,6 +344,7 @@ fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         let mut copy = cx.keyspace.lookup_for_write(to, cx.now, cx.effects);
         copy.set_access(0, None);
         copy.note_event(EventClasses::GENERIC, "copy_to");
+        cx.keyspace.note_replaced(to, before);
         cx.keyspace.select(source);
     }
     cx.reply.integer(i64::from(is_copied));

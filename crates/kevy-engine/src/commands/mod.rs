@@ -52,6 +52,7 @@ pub fn families() -> impl Iterator<Item = &'static [Command]> {
         string::conditional::COMMANDS,
         string::change::COMMANDS,
         string::increment::COMMANDS,
+        string::bounded::COMMANDS,
         lcs::COMMANDS,
         bitmap::COMMANDS,
         bitfield::COMMANDS,

@@ -1,6 +1,7 @@
 //! String commands: reading and writing whole values ([`get`], [`set`]), conditional writes
 //! ([`conditional`]), in-place edits ([`change`]) and counters ([`increment`]).
 
+pub(super) mod bounded;
 pub(super) mod change;
 pub(super) mod conditional;
 mod expiry_option;

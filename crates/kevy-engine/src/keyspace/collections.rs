@@ -176,6 +176,7 @@ impl Keyspace {
         now: Now,
         effects: &mut Effects,
     ) -> bool {
+        let before = self.replaced_type(key, now, effects);
         let hash = self.locate(key);
         let mut clock = None;
         if let Some(place) = self.live(hash, key, now, effects) {
@@ -191,6 +192,7 @@ impl Keyspace {
         if clock.is_none() {
             self.start_clock(hash, place, now);
         }
+        self.note_replaced(key, before);
         true
     }
 

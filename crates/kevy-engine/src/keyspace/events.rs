@@ -1,11 +1,12 @@
 //! The events of a keyspace, for notifications.
 
-use super::Keyspace;
+use super::{Entry, Keyspace};
 use crate::{Effects, Event, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::log::LABEL;
 use kevy_proto::number::parse_i64;
 use kevy_proto::resp::Args;
+use kevy_proto::time::Now;
 
 impl Keyspace {
     /// Sets the classes of keyspace events to record.
@@ -17,6 +18,40 @@ impl Keyspace {
     #[inline]
     pub(crate) fn note_event(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
         self.events.note(class, name, key);
+    }
+
+    /// Whether commands must record that they replace a value.
+    #[inline]
+    pub(super) fn wants_replacements(&self) -> bool {
+        (self.events.wanted()).any(EventClasses::OVERWRITTEN.with(EventClasses::TYPE_CHANGED))
+    }
+
+    /// The type of the value at `key`, which a command is about to replace. It is `None` unless that needs an event.
+    pub(crate) fn replaced_type(
+        &mut self,
+        key: &[u8],
+        now: Now,
+        effects: &mut Effects,
+    ) -> Option<&'static str> {
+        let exists = self.wants_replacements() && self.is_live(key, now, effects);
+        exists.then(|| self.held(key))?.map(Entry::type_name)
+    }
+
+    /// Records that the value at `key` has taken the place of one whose [type](Self::replaced_type) was `before`.
+    pub(crate) fn note_replaced(&mut self, key: &[u8], before: Option<&str>) {
+        if let Some(before) = before
+            && let Some(after) = self.held(key).map(Entry::type_name)
+        {
+            self.note_replacement(key, before != after);
+        }
+    }
+
+    #[cold]
+    pub(super) fn note_replacement(&mut self, key: &[u8], changes_type: bool) {
+        self.note_event(EventClasses::OVERWRITTEN, "overwritten", key);
+        if changes_type {
+            self.note_event(EventClasses::TYPE_CHANGED, "type_changed", key);
+        }
     }
 
     /// Records the event of a command that stores its result in `key`, given whether the key exists now and existed before. `first` is the

@@ -211,6 +211,16 @@ impl<'a> KeyAccess<'a> {
         self.keyspace.note_event(class, name, self.key);
     }
 
+    /// Queues the events for a string that is about to replace the key's value, if it has one.
+    #[inline]
+    pub(crate) fn note_overwrite(&mut self) {
+        if self.keyspace.wants_replacements()
+            && let Some(before) = self.entry().map(Entry::type_name)
+        {
+            self.keyspace.note_replacement(self.key, before != "string");
+        }
+    }
+
     /// Queues a `keymiss` event if the key does not exist.
     #[inline]
     pub(crate) fn note_miss(&mut self) {

@@ -66,7 +66,12 @@ pub(super) fn alter(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
         }
         Ok::<_, ErrorReply>(())
     })?;
-    emit(cx, "FT.ALTER", args.skip(1).iter());
+    // `SKIPINITIALSCAN` changes nothing, and a follower of release 0.2.1 would refuse it.
+    let schema = args
+        .skip(2)
+        .iter()
+        .skip_while(|word| !word.eq_ignore_ascii_case(b"SCHEMA"));
+    emit(cx, "FT.ALTER", [args.at(1)].into_iter().chain(schema));
     cx.reply.ok();
     Ok(())
 }

@@ -32,6 +32,18 @@ pub struct ShardConfig {
     pub tuning: Tuning,
 }
 
+impl ShardConfig {
+    /// Whether the node starts with a log.
+    pub(crate) fn has_log(&self) -> bool {
+        self.journal.is_some() || (self.process.is_preparing && self.settings.persistence.aof)
+    }
+
+    /// Whether the node has data to load before it serves clients.
+    pub(crate) fn has_data_to_load(&self) -> bool {
+        self.journal.is_some() || self.process.is_preparing
+    }
+}
+
 /// Thresholds that suit a real server. The simulator lowers them, so that its few keys and requests reach the same code.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {

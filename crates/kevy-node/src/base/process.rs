@@ -4,6 +4,7 @@ use super::signals::ScriptSignals;
 use kevy_config::LogLevel;
 use kevy_proto::time::Instant;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Details of the process, for `INFO server`.
@@ -40,6 +41,36 @@ pub struct Process {
     pub declined_snapshot: Arc<parking_lot::Mutex<Option<(u64, i64)>>>,
     /// The registry of slow scripts, which all shards share.
     pub scripts: Arc<ScriptSignals>,
+    /// The host is still importing or converting files when the shards start, and passes the result to shard 0.
+    pub is_preparing: bool,
+    /// How far the start has read its files.
+    pub loading: Arc<LoadingProgress>,
+}
+
+/// The progress of the current pass over the files of a start. An import or a conversion is a pass of its own.
+#[derive(Debug, Default)]
+pub struct LoadingProgress {
+    total_bytes: AtomicU64,
+    done_bytes: AtomicU64,
+}
+
+impl LoadingProgress {
+    /// Begins a pass over about `total_bytes`.
+    pub fn begin(&self, total_bytes: u64) {
+        self.done_bytes.store(0, Relaxed);
+        self.total_bytes.store(total_bytes, Relaxed);
+    }
+
+    /// Records how much of the pass is done.
+    pub fn reach(&self, done_bytes: u64) {
+        self.done_bytes.store(done_bytes, Relaxed);
+    }
+
+    /// The bytes that are done, and the total.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        let done = self.done_bytes.load(Relaxed);
+        (done, self.total_bytes.load(Relaxed).max(done))
+    }
 }
 
 /// Reads the configuration file, passes its text to `edit`, and replaces the file with the result. After a crash the

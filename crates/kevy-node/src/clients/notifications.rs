@@ -28,6 +28,8 @@ pub(super) fn notifies_of_commands(env: &Env) -> bool {
         .with(EventClasses::SORTED_SET)
         .with(EventClasses::STREAM)
         .with(EventClasses::NEW)
+        .with(EventClasses::OVERWRITTEN)
+        .with(EventClasses::TYPE_CHANGED)
         .with(EventClasses::MISS);
     notifies(env) && wanted(env.settings()).any(OF_COMMANDS)
 }

@@ -9,7 +9,7 @@
 
 use super::log::Log;
 use super::{Durability, Event};
-use crate::base::{Env, NodeEvent, ShardConfig};
+use crate::base::{Env, NodeEvent};
 use crate::store::Stores;
 use kevy_config::Settings;
 use kevy_log::{
@@ -64,6 +64,8 @@ enum Step {
     /// The index of the old log segments that serve as the replication backlog is read.
     Backlog,
     Load,
+    /// The keys that did not fit into memory come back from their temporary file.
+    Restore,
     /// The unsynced end of the log is written again.
     Rewrite,
     /// The loaded files are synced, since the last process may have died before it synced them.
@@ -79,10 +81,8 @@ enum Step {
 }
 
 impl Loading {
-    /// The initial loading state of shard 0, if the node has a log.
-    pub(super) fn begin(config: &ShardConfig) -> Option<Box<Self>> {
-        let files = config.journal.clone().filter(|_| config.id == ShardId(0))?;
-        let now = config.now.monotonic;
+    /// The initial loading state of shard 0.
+    pub(super) fn begin(files: JournalConfig, settings: &Settings, now: Instant) -> Box<Self> {
         let mut loading = Box::new(Self {
             loader: Loader::new(files.files, files.manifest),
             config: files,
@@ -95,9 +95,9 @@ impl Loading {
         });
         // Only a snapshot has older segments before it.
         if loading.config.manifest.snapshot.is_none() {
-            loading.begin_load(&config.settings, &[]);
+            loading.begin_load(settings, &[]);
         }
-        Some(loading)
+        loading
     }
 
     /// Whether a torn tail is still being repaired. No new segment may be created until then, because only the last segment may be torn.
@@ -135,7 +135,7 @@ impl Loading {
                     action: rewrite.unwrap_or(DiskAction::Sync),
                 }
             }
-            Step::Open | Step::SyncOpening(_) | Step::Done => return None,
+            Step::Restore | Step::Open | Step::SyncOpening(_) | Step::Done => return None,
         };
         self.is_busy = true;
         Some(operation)
@@ -156,8 +156,9 @@ impl Loading {
     /// Advances loading after the loader has consumed a read, whose effects have been applied or queued.
     pub(crate) fn note_read(&mut self, env: &Env, progress: LoadProgress) {
         self.is_busy = false;
+        env.config().process.loading.reach(self.loader.read_bytes());
         if progress == LoadProgress::Done {
-            self.step = Step::Settle;
+            self.step = Step::Restore;
         } else if env.now().monotonic >= self.next_report {
             self.next_report = env.now().monotonic + REPORT_INTERVAL;
             tracing::info!("Loading: {} MB read", self.loader.read_bytes() >> 20);
@@ -195,6 +196,30 @@ impl Durability {
     /// Whether the data is still being loaded.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_starting() && self.startup_fault().is_none()
+    }
+
+    /// Begins to load the log that the host has prepared.
+    pub(crate) fn begin_loading(&mut self, env: &Env, files: JournalConfig) {
+        self.loading = Some(Loading::begin(files, env.settings(), env.now().monotonic));
+        self.limit_files(self.largest_file_bytes);
+    }
+
+    /// Whether all files are read, and keys may still wait in a temporary file.
+    #[inline]
+    pub(crate) fn is_restoring(&self) -> bool {
+        (self.loading.as_ref()).is_some_and(|loading| loading.step == Step::Restore)
+    }
+
+    pub(crate) fn note_restored(&mut self) {
+        if let Some(loading) = &mut self.loading {
+            loading.step = Step::Settle;
+        }
+    }
+
+    /// Tells all shards that the data is loaded, and the log open if there is one.
+    pub(crate) fn announce_loaded(&mut self, env: &Env) {
+        self.events.push(Event::Opened);
+        self.note_opened(env);
     }
 
     pub(super) fn has_torn_tail(&self) -> bool {
@@ -276,8 +301,7 @@ impl Durability {
                 .is_some_and(|log| log.stable() >= position)
         {
             loading.step = Step::Done;
-            self.events.push(Event::Opened);
-            self.note_opened(env);
+            self.announce_loaded(env);
         }
     }
 

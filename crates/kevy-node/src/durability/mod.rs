@@ -138,9 +138,10 @@ impl Durability {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         Self {
             shared: Arc::new(SharedLogs::new(config)),
-            start: config.journal.as_ref().map(|_| Start::new(shards)),
-            loading: Loading::begin(config),
-            has_log: config.journal.is_some(),
+            start: config.has_data_to_load().then(|| Start::new(shards)),
+            loading: (config.journal.clone().filter(|_| config.id.0 == 0))
+                .map(|files| Loading::begin(files, &config.settings, config.now.monotonic)),
+            has_log: config.has_log(),
             is_owner: config.id.0 == 0,
             has_log_work: false,
             log_deadline: None,
@@ -204,7 +205,7 @@ impl Durability {
             "events are taken in the turn that made them"
         );
         if self.saving().directory.get().is_none() {
-            assert_eq!(self.has_log(), env.config().journal.is_some());
+            assert_eq!(self.has_log(), env.config().has_log());
         }
         assert!(self.has_log() || !self.is_closing());
         if let Some(log) = self.own_log() {

@@ -81,7 +81,7 @@ pub(crate) struct SaveStatus {
 impl Saving {
     pub(super) fn new(config: &ShardConfig) -> Self {
         Self {
-            is_logged: config.journal.is_some().into(),
+            is_logged: config.has_log().into(),
             status: Mutex::new(SaveStatus {
                 last_save_seconds: config.now.unix.0 / 1000,
                 ..SaveStatus::default()

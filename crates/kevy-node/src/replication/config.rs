@@ -75,8 +75,10 @@ pub(super) fn staleness_bound(env: &Env) -> Duration {
 pub(super) fn sink_config(env: &Env) -> SinkConfig {
     let config = &env.config().replication;
     let usual = SinkConfig::new(&config.replica_id);
+    let (host, port) = env.settings().announced_address();
     SinkConfig {
-        port: Some(env.settings().server.port),
+        host: host.map(Into::into),
+        port: Some(port),
         held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),
         ignores_epochs: env.ignores_epochs(),
         ..usual

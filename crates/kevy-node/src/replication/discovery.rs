@@ -47,7 +47,7 @@ pub(super) fn is_probe(number: u64) -> bool {
 /// Whether the members' addresses are stored on disk, which needs a log.
 fn stores_members(env: &Env) -> bool {
     mutant!(env, ForgottenMembers => return false);
-    env.config().journal.is_some()
+    env.config().has_log()
 }
 
 impl Discovery {

@@ -367,6 +367,7 @@ impl Replication {
         }
         if let Some(sink) = self.sink_mut() {
             sink.set_staleness_bound(config::staleness_bound(env));
+            sink.set_announced(env.settings().announced_address());
         }
     }
 

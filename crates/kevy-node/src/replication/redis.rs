@@ -419,11 +419,13 @@ impl Replication {
     }
 }
 
-fn login<'a>(env: &Env, credentials: &'a Credentials) -> Login<'a> {
+fn login<'a>(env: &'a Env, credentials: &'a Credentials) -> Login<'a> {
+    let (host, port) = env.settings().announced_address();
     Login {
         user: credentials.user(),
         password: credentials.password(),
-        port: env.settings().server.port,
+        host,
+        port,
     }
 }
 

@@ -6,7 +6,8 @@ use kevy_replicate::ReplicaStatus;
 
 /// The host and port that `ROLE` prints for a replica.
 pub(crate) fn address_of(replica: &ReplicaStatus) -> (String, u16) {
-    let host = replica.peer.rsplit_once(':').map_or("", |(host, _)| host);
+    let peer = replica.peer.rsplit_once(':').map_or("", |(host, _)| host);
+    let host = replica.host.as_deref().unwrap_or(peer);
     (
         host.trim_matches(['[', ']']).into(),
         replica.port.unwrap_or(0),
@@ -63,6 +64,7 @@ mod tests {
         ReplicaStatus {
             id: host.into(),
             peer: format!("{host}:50000"),
+            host: None,
             port: Some(6004),
             state: "online",
             offset: 9 - lag_entries,

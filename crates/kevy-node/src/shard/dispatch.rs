@@ -16,7 +16,7 @@ impl Shard {
     pub(super) fn answer_control(&mut self, caller: Caller, request: ControlRequest) {
         let answer = match request {
             _ if self.env.id() != ShardId(0) => Answer::Done,
-            ControlRequest::AdmitReplica => self.admit_replica(),
+            ControlRequest::AdmitReplica => return self.admit_replica(caller),
             ControlRequest::Shutdown => return self.begin_shutdown(Some(caller)),
             ControlRequest::Head => self.durability.head(&self.env).into(),
             ControlRequest::ScopePositions => self.scope_positions(),
@@ -67,6 +67,7 @@ impl Shard {
                 .clients
                 .unblock_writers(&mut self.env, &mut self.metrics),
             ControlMessage::LibrariesChanged => self.send_libraries_to_members(),
+            ControlMessage::LogForReplica => self.switch_log_on_for_replica(),
             ControlMessage::Barrier => self.take_barrier(from),
             ControlMessage::BarrierPassed => self.count_barrier_passed(),
             ControlMessage::Redis(step) => {

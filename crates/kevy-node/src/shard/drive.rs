@@ -63,6 +63,7 @@ pub async fn drive<H: Host + 'static>(
     shard.env.inject(host.borrow_mut().injection());
     driver.balance(&mut shard, &host);
     let mut on_open = Some(on_open);
+    let mut tcp_keepalive = shard.env.settings().server.tcp_keepalive;
     let _ending = (shard.id().index() == 0).then(|| Ending(Arc::clone(&shard.shared)));
     while !shard.has_finished() {
         let wait_limit = WaitLimit {
@@ -90,6 +91,11 @@ pub async fn drive<H: Host + 'static>(
         }
         if std::mem::take(&mut shard.lifecycle.stop_flags.is_aborted) {
             host.borrow_mut().shutdown_aborted();
+        }
+        if let seconds = shard.env.settings().server.tcp_keepalive
+            && std::mem::replace(&mut tcp_keepalive, seconds) != seconds
+        {
+            host.borrow_mut().set_tcp_keepalive(seconds);
         }
         if std::mem::take(&mut shard.lifecycle.has_ended_log) {
             host.borrow_mut().close_log_files();

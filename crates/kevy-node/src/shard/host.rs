@@ -232,6 +232,9 @@ pub trait Transport {
     /// Called on shard 0 when a shutdown was aborted. The host must treat the next signal as the first again.
     fn shutdown_aborted(&mut self) {}
 
+    /// Sets `tcp-keepalive` for new connections.
+    fn set_tcp_keepalive(&mut self, _seconds: u32) {}
+
     /// Stops accepting connections, replicas' too, for a clean shutdown.
     fn stop_accepting(&mut self);
 }

@@ -8,6 +8,10 @@ use kevy_log::{DiskResult, LoadProgress, Loader};
 
 const AFTER_DAMAGE: &str = "Run `kevy check` on the data directory, or restore it from a backup";
 
+fn cannot_replay(request: &str) -> String {
+    format!("cannot replay the command {request}. Check that no newer kevy wrote it")
+}
+
 impl Shard {
     pub(super) fn handle_read(&mut self, result: &DiskResult) {
         if self.durability.is_starting() {
@@ -28,21 +32,33 @@ impl Shard {
             return self.durability.handle_loading(&mut self.env, result);
         };
         match self.load_piece(loader, bytes, Target::Start) {
-            Ok(progress) => {
-                if progress == LoadProgress::Done {
-                    // On a full disk clients may read before the log is open, so a read must not delete expired keys.
-                    for id in self.env.all_shards() {
-                        self.stores
-                            .get(id)
-                            .keyspace
-                            .set_expiry_mode(ExpiryMode::Hide);
-                    }
-                }
-                loading.note_read(&self.env, progress);
-            }
+            Ok(progress) => loading.note_read(&self.env, progress),
             Err(reason) => self.env.fail(reason),
         }
         self.durability.put_loading(loading);
+        self.continue_restoring();
+    }
+
+    /// Brings back some of the keys that had to wait while the log was read. The start goes on after the last.
+    pub(super) fn continue_restoring(&mut self) {
+        if !self.durability.is_restoring() || self.env.failure().is_some() {
+            return;
+        }
+        self.latch_all();
+        match self.restore_spilled() {
+            Ok(false) => {}
+            Ok(true) => {
+                (self.durability).hold_writes_for_evictions(self.has_unlogged_evictions());
+                // On a full disk clients may read before the log is open, so a read must not delete expired keys.
+                for id in self.env.all_shards() {
+                    (self.stores.get(id).keyspace).set_expiry_mode(ExpiryMode::Hide);
+                }
+                self.durability.note_restored();
+            }
+            Err(request) => self
+                .env
+                .fail(format!("the log: {}", cannot_replay(&request))),
+        }
     }
 
     /// Passes a chunk of a file to `loader`, and queues its effects for the stores. After the last chunk, all effects have been applied.
@@ -63,11 +79,7 @@ impl Shard {
         self.queue_sorted(&mut sorter);
         let progress = progress.map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
         if progress == LoadProgress::Done || loader.has_ended_snapshot() {
-            let failed = |request| {
-                format!(
-                    "{file}: cannot replay the command {request}. Check that no newer kevy wrote it"
-                )
-            };
+            let failed = |request: String| format!("{file}: {}", cannot_replay(&request));
             let keys = self.finish_replays(target).map_err(failed)?;
             if self.has_spilled() {
                 loader.skip_snapshot_check();
@@ -75,8 +87,7 @@ impl Shard {
             let checked = loader.check_snapshot(keys as usize);
             checked.map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
             if progress == LoadProgress::Done && target == Target::Start {
-                self.restore_spilled().map_err(failed)?;
-                (self.durability).hold_writes_for_evictions(self.has_unlogged_evictions());
+                self.begin_restoring();
             }
         }
         Ok(progress)
@@ -91,7 +102,11 @@ impl Shard {
             self.mirror_definitions(None);
         }
         let recovered = self.durability.finish_loading(&self.env);
-        self.start_replication(recovered);
+        if self.durability.has_log() {
+            self.start_replication(recovered);
+        } else {
+            self.publish_admission();
+        }
         self.durability.want_snapshot_if_due(&self.env);
         self.note_replicated();
         self.review_hold();

@@ -29,12 +29,15 @@ mod loading;
 mod memory;
 mod moving;
 mod pending_shutdown;
+mod preparing;
 pub mod reporting;
 mod roles;
 mod shutdown;
 mod snapshots;
 pub mod switching;
 mod waiting;
+
+pub use preparing::Prepared;
 
 use crate::base::Env;
 use crate::base::GroupMemory;
@@ -100,6 +103,8 @@ struct Lifecycle {
     waits: crate::replication::Waits,
     /// On shard 0 of a group member: sets up the connections to other members whose pings renew leases during a slow command.
     keep_alive_links: Option<Box<KeepAliveLinks>>,
+    /// On shard 0: the data that the host is still reading.
+    preparation: Option<preparing::Preparation>,
     next_cron: Instant,
     /// On shard 0: when it tries again to latch all stores for a snapshot.
     snapshot_at: Option<Instant>,
@@ -237,7 +242,7 @@ impl Shard {
         self.handle_local();
         self.run_own_parts();
         if self.durability.is_starting() {
-            return;
+            return self.continue_start();
         }
         self.publish_counters();
         if self.durability.has_redis_replicas() {
@@ -348,7 +353,7 @@ impl Shard {
             self.clients.blocking_deadline(),
             self.durability.log_deadline(),
             self.durability.walk_deadline(),
-            self.lifecycle.snapshot_at,
+            self.lifecycle.snapshot_at.or_else(|| self.start_deadline()),
             self.lifecycle.drain.as_ref().map(draining::Drain::deadline),
             self.roles_deadline(),
             self.lifecycle.waits.deadline(),

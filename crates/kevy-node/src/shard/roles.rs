@@ -124,15 +124,17 @@ impl Shard {
     }
 
     /// On shard 0: accepts or refuses a replica on the client port. Shard 0 decides, because it also switches the log on and off.
-    pub(super) fn admit_replica(&mut self) -> Answer {
+    pub(super) fn admit_replica(&mut self, caller: Caller) {
         if self.durability.is_starting() {
-            return Answer::Failed(LOADING);
+            self.reply(caller, Answer::Failed(LOADING));
+        } else if self.durability.has_save_points(&self.env) {
+            self.await_log(caller, None);
+        } else if let Some(refusal) = self.refusal_without_log() {
+            self.refuse_caller(caller, refusal);
+        } else {
+            self.ensure_replication();
+            self.reply(caller, Answer::Done);
         }
-        if let Some(refusal) = self.refusal_without_log() {
-            return Answer::Failed(ErrorReply::text(refusal));
-        }
-        self.ensure_replication();
-        Answer::Done
     }
 
     /// Advances replication, the election and scopes. Called on shard 0 once per event-loop iteration, after all input has been read.

@@ -24,7 +24,7 @@ impl Admission {
     /// Returns the state at startup. With a log, the store stays closed until its files are loaded.
     pub(super) fn initial(config: &ShardConfig) -> Self {
         Self {
-            is_closed: config.journal.is_some(),
+            is_closed: config.has_data_to_load(),
             ..Self::default()
         }
     }

@@ -25,6 +25,8 @@ pub struct Login<'a> {
     pub user: &'a [u8],
     /// `masterauth`; empty for none.
     pub password: &'a [u8],
+    /// The host under which the primary is to list the replica.
+    pub host: Option<&'a str>,
     /// The replica's own client port.
     pub port: u16,
 }
@@ -119,6 +121,8 @@ impl Handshaking {
             &[b"REPLCONF", b"version", VALKEY_VERSION],
         ];
         steps.extend(offers.map(|words| (Step::Offer, request(words))));
+        let announce = |host: &str| request(&[b"REPLCONF", b"ip-address", host.as_bytes()]);
+        steps.extend(login.host.map(|host| (Step::Offer, announce(host))));
         steps.extend(asks_info.then(|| (Step::Info, request(&[b"INFO"]))));
         let next = from.map_or("-1".into(), |from| (from.bytes + 1).to_string());
         let id = from.map_or("?", |from| &from.id);
@@ -162,7 +166,7 @@ fn identified(reply: &[u8]) -> Result<Outcome, String> {
         Identity::Kevy(port_base) => Ok(Outcome::IsKevy(port_base)),
         Identity::Redis => Ok(Outcome::IsRedis),
         Identity::StandaloneKevy => {
-            Err("it is a kevy that accepts no replicas: switch its log on, or upgrade it".into())
+            Err("it is a kevy that accepts no replicas: switch its log on (CONFIG SET appendonly yes), or give it save points".into())
         }
         Identity::Unknown => Err(format!("it answers INFO with {}", quoted(reply))),
     }

@@ -6,6 +6,7 @@ const OTHER_ID: &str = "abcdefabcdefabcdefabcdefabcdefabcdefabc9";
 const LOGIN: Login<'_> = Login {
     user: b"",
     password: b"",
+    host: None,
     port: 7,
 };
 const OFFERS_TAKEN: &str = "+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option: version\r\n";

@@ -8,6 +8,8 @@ use std::time::Duration;
 pub struct SinkConfig {
     /// The replica's name: 1 to 64 visible ASCII characters, different for each replica.
     pub id: String,
+    /// The host under which the primary is to list this replica.
+    pub host: Option<String>,
     /// The replica's client port.
     pub port: Option<u16>,
     /// The timeout for connecting, and again for the handshake reply.
@@ -33,6 +35,7 @@ impl SinkConfig {
     pub fn new(id: &str) -> Self {
         Self {
             id: id.into(),
+            host: None,
             port: None,
             handshake_timeout: Duration::from_secs(5),
             link_timeout: Duration::from_secs(10),

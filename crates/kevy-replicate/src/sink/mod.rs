@@ -291,6 +291,11 @@ impl Sink {
         self.handshaking = Some(out.freeze());
     }
 
+    /// Sets the address under which the primary lists this replica, from the next connection on.
+    pub fn set_announced(&mut self, (host, port): (Option<&str>, u16)) {
+        (self.config.host, self.config.port) = (host.map(Into::into), Some(port));
+    }
+
     fn handshake(&self) -> Handshake {
         let offset = self.position.as_ref().map_or(0, |position| position.offset);
         let branch = self.position.as_ref();
@@ -302,6 +307,7 @@ impl Sink {
             shards: Some(1),
             shard: Some(0),
             full: self.position.is_none(),
+            host: self.config.host.clone(),
             port: self.config.port,
             catch_up: self.upstream_filter.catch_up,
             ..Handshake::new(&self.config.id, offset)

@@ -259,7 +259,7 @@ impl Source {
         let key = SlotKey::new(&handshake.id, view);
         let slot = self.slots.entry(key.clone()).or_default();
         let before = slot.link.filter(|before| *before != link);
-        slot.attach(link, continues, handshake.port);
+        slot.attach(link, continues, handshake);
         let capabilities = self.links.get(&link).map(|open| open.capabilities);
         slot.is_outside =
             view.is_some() || capabilities.is_some_and(|capabilities| capabilities.members);

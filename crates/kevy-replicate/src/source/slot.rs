@@ -60,6 +60,7 @@ pub(super) struct Slot {
     pub(super) heard_at: Option<Instant>,
     freshness: Freshness,
     pub(super) gone_at: Option<Instant>,
+    host: Option<String>,
     port: Option<u16>,
     /// The replica is not a member of the group.
     pub(super) is_outside: bool,
@@ -79,6 +80,8 @@ pub struct ReplicaStatus {
     pub id: String,
     /// The remote address of the connection; empty if the replica is disconnected.
     pub peer: String,
+    /// The host that the replica has announced, if any.
+    pub host: Option<String>,
     /// The replica's client port, if it has announced one.
     pub port: Option<u16>,
     /// `online`, `send_bulk` or `wait_bgsave`, as Redis says; `offline` if it is gone.
@@ -100,12 +103,18 @@ pub struct ReplicaStatus {
 impl Slot {
     /// Records a replica's new connection. The offset in its handshake does not count as acknowledged, since a
     /// partially synced replica may still roll those entries back.
-    pub(super) fn attach(&mut self, link: LinkId, continues: bool, port: Option<u16>) {
+    pub(super) fn attach(
+        &mut self,
+        link: LinkId,
+        continues: bool,
+        handshake: &kevy_proto::replication::Handshake,
+    ) {
         let full_syncs = self.full_syncs + u64::from(!continues);
         let partial_syncs = self.partial_syncs + u64::from(continues);
         *self = Self {
             link: Some(link),
-            port,
+            host: handshake.host.clone(),
+            port: handshake.port,
             full_syncs,
             partial_syncs,
             ..Self::default()
@@ -165,6 +174,7 @@ impl Source {
             ReplicaStatus {
                 id: key.name.clone(),
                 peer: link.map_or(String::new(), |link| link.peer.clone()),
+                host: slot.host.clone(),
                 port: slot.port,
                 state: link.map_or("offline", |link| state_name(&link.state)),
                 offset: slot.acked,

@@ -109,6 +109,10 @@ impl Definition {
                 synonyms.add(words.value("SYNONYMS")?, words.list("SYNONYMS")?);
                 continue;
             }
+            // Existing keys are indexed anyway. Otherwise results would change with each restart or full sync, which index all keys.
+            if words.accept("SKIPINITIALSCAN") {
+                continue;
+            }
             let before = words;
             definition.parse_option(&mut words)?;
             definition.option_words.extend(
@@ -183,8 +187,7 @@ impl Definition {
                         .collect(),
                 );
             }
-            // `SKIPINITIALSCAN` would make results change with each restart or full sync, which index all keys.
-            b"SKIPINITIALSCAN" | b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),
+            b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),
             _ => self
                 .switches
                 .push(named(SWITCHES, word).ok_or_else(|| unknown(word))?),
@@ -211,9 +214,7 @@ impl Definition {
     /// The definition after `FT.ALTER`. The new fields are not ready.
     pub fn altered(&self, args: Args<'_>) -> Result<Self> {
         let mut words = Words::new(args, 2);
-        if words.accept("SKIPINITIALSCAN") {
-            return Err(unsupported(b"SKIPINITIALSCAN"));
-        }
+        words.accept("SKIPINITIALSCAN");
         if !(words.accept("SCHEMA") && words.accept("ADD")) {
             return Err(ErrorReply::text("ALTER must be followed by SCHEMA ADD"));
         }

@@ -1,12 +1,13 @@
 //! Accepts connections, limited per loop iteration and by the available file descriptors.
 
-use super::super::listener::Accepted;
+use super::super::listener::{Accepted, Listener, set_tcp_options};
 use super::{Arrival, FIRST_LISTENER, Network};
 use kevy_node::host::{ConnectionKind, Event, Peer};
 use mio::unix::SourceFd;
 use mio::{Interest, Token};
 use rustix::fd::AsRawFd;
 use rustix::io::Errno;
+use socket2::SockRef;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,20 @@ impl Network {
             *is_watched = is_ours;
         }
         Ok(())
+    }
+
+    /// Sets the keep-alive time of new connections. Accepted ones inherit it from their listener.
+    pub(crate) fn set_tcp_keepalive(&mut self, seconds: u32) {
+        self.connecting.set_keepalive(seconds);
+        let is_tcp = |listener: &&Listener| listener.door() != ConnectionKind::Unix;
+        for listener in self.listeners.iter().filter(is_tcp) {
+            if let Err(error) = set_tcp_options(&SockRef::from(listener.socket()), seconds) {
+                tracing::warn!(
+                    "Cannot set tcp-keepalive on {}: {error}",
+                    listener.address()
+                );
+            }
+        }
     }
 
     pub(super) fn resume_accepting(&mut self, events: &mut Vec<Event>) {

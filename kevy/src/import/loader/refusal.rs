@@ -12,6 +12,8 @@ pub(super) enum Refusal {
     BetweenDatabases,
     /// It is a command that does not belong into an append-only file.
     Misplaced,
+    /// It is a script that calls this command, which the import cannot answer.
+    InScript(String),
     /// The command may have changed a JSON document differently at the source.
     Ambiguous,
     /// The command writes a key of this type, which kevy does not support.
@@ -39,6 +41,9 @@ impl Refusal {
             Self::Ambiguous => format!(
                 "its result for \"{}\" depends on the version of Redis's JSON module. Run BGREWRITEAOF on the Redis and import again, import a dump instead, or accept kevy's result with `kevy import --skip-unsupported`",
                 args.at(1).escape_ascii()
+            ),
+            Self::InScript(call) => format!(
+                "the script calls {call}, which an import cannot run. Run BGREWRITEAOF on the Redis and import again, or import a dump instead"
             ),
             Self::Spilled(what) => return TransferError::Spilled(what),
             Self::Misplaced => "it is not valid in an append-only file".into(),

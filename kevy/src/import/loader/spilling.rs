@@ -27,7 +27,16 @@ impl Loader {
     }
 
     pub(super) fn fetch_if_inspected(&mut self, args: Args<'_>) -> Result<(), Refusal> {
-        let Some(spill) = self.spill.as_mut().filter(|_| is_inspected(args)) else {
+        if is_inspected(args) {
+            self.fetch(args)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Brings the keys of a command back into memory.
+    pub(super) fn fetch(&mut self, args: Args<'_>) -> Result<(), Refusal> {
+        let Some(spill) = &mut self.spill else {
             return Ok(());
         };
         let database = self.keyspace.database();

@@ -137,10 +137,17 @@ fn set(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 /// Sets a key without expiry, and logs the `SET`.
 fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
-    ctx.keyspace
-        .set_string(key, value, Expiry::Never, ctx.now, ctx.effects);
+    let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
+    overwrite(&mut access, value, Expiry::Never);
     ctx.effects.emit(&[b"SET", key, value]);
-    ctx.keyspace.note_event(EventClasses::STRING, "set", key);
+}
+
+/// Makes the key hold `value`, and queues the events of that.
+#[inline]
+fn overwrite(access: &mut KeyAccess<'_>, value: &[u8], expiry: Expiry) {
+    access.note_overwrite();
+    access.set_string(value, expiry);
+    access.note_event(EventClasses::STRING, "set");
 }
 
 /// The condition under which `SET` writes.
@@ -262,8 +269,7 @@ fn store_until(
         access.note_event(EventClasses::EXPIRED, "expired");
         return;
     }
-    access.set_string(value, expiry);
-    access.note_event(EventClasses::STRING, "set");
+    overwrite(access, value, expiry);
     if matches!(expiry, Expiry::At(_)) {
         access.note_event(EventClasses::GENERIC, "expire");
     }
@@ -279,8 +285,7 @@ fn setnx(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let absent = !access.exists();
     if absent {
-        access.set_string(value, Expiry::Never);
-        access.note_event(EventClasses::STRING, "set");
+        overwrite(&mut access, value, Expiry::Never);
         ctx.effects.emit(&[b"SET", key, value]);
     }
     ctx.reply.integer(i64::from(absent));
@@ -303,12 +308,10 @@ fn set_until(
 ) -> Result<(), ErrorReply> {
     let (key, value) = (args.at(1), args.at(3));
     let deadline = unit.deadline(args.at(2), ctx.now, command)?;
-    ctx.keyspace
-        .set_string(key, value, Expiry::At(deadline), ctx.now, ctx.effects);
+    let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
+    overwrite(&mut access, value, Expiry::At(deadline));
+    access.note_event(EventClasses::GENERIC, "expire");
     emit_set(ctx.effects, key, value, Some(deadline));
-    ctx.keyspace.note_event(EventClasses::STRING, "set", key);
-    ctx.keyspace
-        .note_event(EventClasses::GENERIC, "expire", key);
     ctx.reply.ok();
     Ok(())
 }
@@ -318,8 +321,7 @@ fn getset(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     access.note_miss();
     ctx.reply.bulk_or_null(access.string()?);
-    access.set_string(value, Expiry::Never);
-    access.note_event(EventClasses::STRING, "set");
+    overwrite(&mut access, value, Expiry::Never);
     ctx.effects.emit(&[b"SET", key, value]);
     Ok(())
 }

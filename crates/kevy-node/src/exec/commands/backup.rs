@@ -19,9 +19,6 @@ const ONLY_BACKUPS: ErrorReply = ErrorReply::text(
     "ERR SYNC serves only backups here: send it without REPLCONF, or after REPLCONF rdb-only 1. Replicas use PSYNC",
 );
 
-/// The longest host that a replica may announce.
-const HOST_BYTES: usize = 255;
-
 const NO_COPY: ErrorReply =
     ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master");
 
@@ -134,10 +131,9 @@ fn configure(
     ok(session, out)
 }
 
-/// Validates the host of `REPLCONF ip-address`. It appears in an `INFO` line, so it must not contain that line's separators.
+/// Validates the host of `REPLCONF ip-address`.
 fn announced_host(value: &[u8]) -> Result<Box<str>, ErrorReply> {
-    let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b",=".contains(byte);
-    let is_host = (1..=HOST_BYTES).contains(&value.len()) && value.iter().all(is_plain);
+    let is_host = kevy_proto::replication::is_announced_host(value);
     is_host.then(|| text(value).into()).ok_or(ErrorReply::text(
         "ERR REPLCONF ip-address takes an address or a host name of at most 255 bytes",
     ))

@@ -389,7 +389,7 @@ impl Shard {
     pub(crate) fn refusal_without_log(&self) -> Option<&'static str> {
         let is_off = !(self.durability.has_log() || self.durability.is_starting())
             || self.durability.saves_dumps();
-        is_off.then_some("ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)")
+        is_off.then_some("ERR replication needs the log, and this server has neither that nor save points: CONFIG SET appendonly yes")
     }
 
     /// The Redis and Valkey servers that follow this one.

@@ -43,6 +43,8 @@ pub(crate) enum ControlMessage {
     Demoted,
     /// The function libraries have changed, and must be sent to the other members.
     LibrariesChanged,
+    /// To shard 0: a Redis asks to follow this server, which needs the log for that.
+    LogForReplica,
     /// Read all connections once more, so that a `PUBLISH` misses no unread `SUBSCRIBE`, and reply with `BarrierPassed`.
     Barrier,
     BarrierPassed,

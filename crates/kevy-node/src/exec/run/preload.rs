@@ -1,5 +1,4 @@
-//! Loads initial keys and libraries into a server without a log. Shard 0 does it before its event loop starts, when no
-//! other shard can access a store.
+//! Loads initial keys and libraries into a server without a log. Shard 0 does it before any client can access a store.
 
 use crate::shard::Shard;
 use kevy_engine::Effects;
@@ -8,8 +7,8 @@ use kevy_log::{Effect, Replayer};
 use kevy_proto::resp::{Args, ErrorReply};
 
 impl Shard {
-    /// Inserts a key into its store without logging it, and compresses or evicts as the settings ask. Call it on shard 0, before the event loop starts.
-    pub fn preload_key(&mut self, entry: Detached) {
+    /// Inserts a key into its store without logging it, and compresses or evicts as the settings ask.
+    pub(crate) fn preload_key(&mut self, entry: Detached) {
         let owner = self.env.map().owner_of_key(entry.key());
         let keyspace = &mut self.latch_alone(owner).keyspace;
         keyspace.put(entry);
@@ -23,11 +22,8 @@ impl Shard {
         self.stores.release();
     }
 
-    /// Defines a search index or an alias. Call it on shard 0 of a server without a log, before the event loop starts.
-    ///
-    /// # Errors
-    /// The definition is invalid.
-    pub fn preload_index(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
+    /// Defines a search index or an alias.
+    pub(crate) fn preload_index(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
         let now = self.env.now();
         let defined = self.env.all_shards().try_for_each(|id| {
             let (effect, keyspace) = (Effect::parse(request)?, &mut self.latch_alone(id).keyspace);
@@ -42,11 +38,8 @@ impl Shard {
         defined
     }
 
-    /// Loads a function library without logging it. Call it on shard 0, before the event loop starts.
-    ///
-    /// # Errors
-    /// The library cannot be loaded.
-    pub fn preload_library(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
+    /// Loads a function library without logging it.
+    pub(crate) fn preload_library(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
         self.scripts.apply_to_libraries(request)
     }
 }

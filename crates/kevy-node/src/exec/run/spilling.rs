@@ -20,6 +20,8 @@ const SLACK: (u64, u64) = (32, 2 << 20);
 const CHAINS: usize = 1 << 18;
 /// So many batches of evictions are logged in one event-loop iteration.
 const BATCHES_PER_TURN: usize = 64;
+/// How many chains come back from the spills in one turn, after which clients are answered.
+const RESTORES_PER_TURN: usize = 256;
 
 impl Shard {
     /// Gives shard 0 the temporary files with which a start keeps within `maxmemory`. Call it before the event loop starts.
@@ -86,8 +88,8 @@ impl Shard {
         ids.any(|id| (self.stores.get(id).spill.as_ref()).is_some_and(|spill| spill.is_used()))
     }
 
-    /// Brings back all keys that were set aside, and evicts as many as that needs. All stores must be latched.
-    pub(crate) fn restore_spilled(&mut self) -> Result<(), String> {
+    /// Prepares for [`Shard::restore_spilled`], once all files are read. All stores must be latched.
+    pub(crate) fn begin_restoring(&mut self) {
         if self.has_spilled() {
             tracing::info!(
                 "The stored keys exceed maxmemory, so some are evicted while they are loaded"
@@ -95,22 +97,35 @@ impl Shard {
         } else {
             self.exec.unlogged_evictions = None;
         }
-        let take = |id| Some((id, self.stores.get(id).spill.take()?));
-        let mut spills: Vec<_> = self.env.all_shards().filter_map(take).collect();
-        // The stores take turns, so that each one's samples stand for all its keys.
-        while let Some((id, mut spill)) = spills.pop() {
-            let keyspace = &mut self.stores.get(id).keyspace;
-            keyspace.set_loading(true);
-            let has_restored = spill.restore_next(keyspace, self.env.now());
-            keyspace.set_loading(false);
-            if has_restored? {
-                spills.insert(0, (id, spill));
-                if self.exceeds_room_for_loading(id) {
-                    self.evict_while_loading();
+    }
+
+    /// Brings back some of the keys that were set aside, and evicts to make room. Returns whether none is left. All stores must be
+    /// latched. The error describes a command that has failed.
+    pub(crate) fn restore_spilled(&mut self) -> Result<bool, String> {
+        let mut steps = 0;
+        while steps < RESTORES_PER_TURN {
+            let before = steps;
+            // The stores take turns, so that each one's samples stand for all its keys.
+            for id in self.env.all_shards() {
+                let store = self.stores.get(id);
+                let Some(mut spill) = store.spill.take() else {
+                    continue;
+                };
+                store.keyspace.set_loading(true);
+                let has_restored = spill.restore_next(&mut store.keyspace, self.env.now());
+                store.keyspace.set_loading(false);
+                if has_restored? {
+                    (store.spill, steps) = (Some(spill), steps + 1);
+                    if self.exceeds_room_for_loading(id) {
+                        self.evict_while_loading();
+                    }
                 }
             }
+            if steps == before {
+                return Ok(true);
+            }
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Whether keys must be evicted for those that were loaded into the latched store `id`.

@@ -26,8 +26,8 @@ use std::sync::atomic::Ordering::SeqCst;
 pub(super) struct DirectoryJobs {
     job: Option<Job>,
     waiting: VecDeque<(DirectoryRequest, Option<Caller>)>,
-    /// Clients whose `REPLICAOF` waits until the log is switched on.
-    followers: Vec<(Caller, RoleRequest)>,
+    /// Those who wait until the log is switched on: clients with their `REPLICAOF`, and replicas.
+    followers: Vec<(Caller, Option<RoleRequest>)>,
     /// A disk operation that the host has not polled yet.
     operation: Option<DiskOperation>,
     /// A disk operation is under way.
@@ -230,9 +230,10 @@ impl Shard {
             for (caller, role_request) in
                 std::mem::take(&mut self.lifecycle.directory_jobs.followers)
             {
-                match &error {
-                    None => self.change_role(caller, &role_request),
-                    Some(_) => self.refuse_caller(caller, "ERR replication needs the log, which cannot be switched on. Check server logs"),
+                match (&error, role_request) {
+                    (None, Some(role_request)) => self.change_role(caller, &role_request),
+                    (None, None) => self.admit_replica(caller),
+                    (Some(_), _) => self.refuse_caller(caller, "ERR replication needs the log, which cannot be switched on. Check server logs"),
                 }
             }
         }

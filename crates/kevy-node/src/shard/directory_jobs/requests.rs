@@ -70,19 +70,32 @@ impl Shard {
         caller: Caller,
         role_request: &RoleRequest,
     ) {
-        let followers = &mut self.lifecycle.directory_jobs.followers;
+        let followers = &self.lifecycle.directory_jobs.followers;
         match role_request {
             RoleRequest::Lead { .. } if followers.is_empty() => self.reply(caller, Answer::Done),
-            _ if followers.len() >= WAITING_JOBS => {
-                self.refuse_caller(caller, "ERR too many clients wait for the log");
-            }
             RoleRequest::Lead { .. } | RoleRequest::Follow { .. } => {
-                followers.push((caller, role_request.clone()));
-                self.request_job(DirectoryRequest::Log(true), None);
+                self.await_log(caller, Some(role_request.clone()));
             }
             RoleRequest::FailOver { .. } | RoleRequest::Abort | RoleRequest::Decided => {
                 self.refuse_caller(caller, "ERR FAILOVER requires connected replicas.");
             }
+        }
+    }
+
+    /// Switches the log on. Then the role is changed as `caller` has asked, or without a request, `caller` is admitted as a replica.
+    pub(in crate::shard) fn await_log(&mut self, caller: Caller, request: Option<RoleRequest>) {
+        let followers = &mut self.lifecycle.directory_jobs.followers;
+        if followers.len() >= WAITING_JOBS {
+            return self.refuse_caller(caller, "ERR too many clients wait for the log");
+        }
+        followers.push((caller, request));
+        self.request_job(DirectoryRequest::Log(true), None);
+    }
+
+    /// Switches the log on for a Redis, which asks again every second until it is admitted.
+    pub(in crate::shard) fn switch_log_on_for_replica(&mut self) {
+        if self.durability.has_save_points(&self.env) && !self.durability.is_starting() {
+            self.request_job(DirectoryRequest::Log(true), None);
         }
     }
 
@@ -111,6 +124,8 @@ impl Shard {
 
     fn plan_job(&mut self, request: DirectoryRequest) -> VecDeque<Step> {
         match (request, self.durability.saves_dumps()) {
+            // The file that is being loaded must not be replaced by a part of it.
+            (DirectoryRequest::Shutdown { .. }, _) if self.is_preparing() => VecDeque::new(),
             (DirectoryRequest::Save, _) => self.steps_of_save(),
             (DirectoryRequest::Shutdown { .. }, true) => {
                 let pause = [Step::All(DirectoryPhase::Pause)].into_iter();

@@ -3,11 +3,12 @@
 use super::refusal_of_listener;
 use crate::clients::{RedisVersion, Session};
 use crate::durability::DumpOptions;
-use crate::exec::Unit;
 use crate::exec::commands::{Answered, Outcome, integer};
+use crate::exec::{ControlMessage, Unit};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::types::TYPES;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_replicate::psync::ReplicaHello;
 
@@ -20,6 +21,9 @@ const TOO_OLD: ErrorReply = ErrorReply::text(
 const PAUSING: ErrorReply = ErrorReply::text(
     "ERR the last full sync of this replica failed, so the next one waits for up to a minute. The replica's log says why it failed",
 );
+/// Redis asks again a second after this code.
+const SWITCHING: ErrorReply =
+    ErrorReply::text("NOMASTERLINK this server is switching its log on for replication");
 /// After this many failed full syncs, stop trusting a probe that found Redis 7.4 at the replica's address. With NAT, another server may
 /// have answered.
 const FAILURES_TO_DOUBT: u32 = 2;
@@ -33,6 +37,10 @@ pub(in crate::exec::commands) fn psync(
 ) -> Answered {
     let next = integer(args.at(2))?;
     refusal_of_listener(session).map_or(Ok(()), Err)?;
+    if shard.durability.has_save_points(&shard.env) {
+        shard.send_control(ShardId(0), ControlMessage::LogForReplica);
+        return Err(SWITCHING);
+    }
     if let Some(error) = shard.refusal_of_psync(session, args) {
         return Err(shard.refuse_replica(session, &error));
     }

@@ -16,6 +16,9 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let reports = total.save_reports();
     let mut fields = snapshot_fields(shard, total, &reports);
     fields.extend(log_fields(total, &reports));
+    if shard.is_loading() {
+        fields.extend(loading_fields(shard));
+    }
     fields.extend(guarantee_fields(shard, total));
     if !reports.is_empty() {
         fields.extend(sync_fields(&shard.durability.sync_stats()));
@@ -26,6 +29,26 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
 }
 
 type Fields = Vec<(&'static str, String)>;
+
+fn loading_fields(shard: &Shard) -> Fields {
+    let (config, now) = (shard.env.config(), shard.env.now());
+    let (done, total) = config.process.loading.bytes();
+    let fraction = done as f64 / total.max(1) as f64;
+    let elapsed = now.monotonic.saturating_since(config.now.monotonic);
+    // As in Redis, the estimate is one second while nothing is known.
+    let eta = if done == 0 {
+        1.0
+    } else {
+        elapsed.as_secs_f64() * (1.0 - fraction) / fraction
+    };
+    vec![
+        ("loading_start_time", (config.now.unix.0 / 1000).to_string()),
+        ("loading_total_bytes", total.to_string()),
+        ("loading_loaded_bytes", done.to_string()),
+        ("loading_loaded_perc", format!("{:.2}", 100.0 * fraction)),
+        ("loading_eta_seconds", format!("{eta:.0}")),
+    ]
+}
 
 fn snapshot_fields(shard: &Shard, total: &Total, reports: &[SaveReport]) -> Fields {
     let is_loading = total.sum(|s| u64::from(s.is_loading)) > 0;

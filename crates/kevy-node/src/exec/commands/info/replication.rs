@@ -187,8 +187,9 @@ fn common(shard: &Shard, report: &ReplicationReport) -> Vec<(&'static str, Strin
         let base = shard.env.settings().replication_port_base();
         fields.push(("listen_port_base", base.to_string()));
     }
-    let has_log = shard.refusal_without_log().is_none();
-    fields.push(("streams_on_client_port", u8::from(has_log).to_string()));
+    let streams =
+        shard.refusal_without_log().is_none() || shard.durability.has_save_points(&shard.env);
+    fields.push(("streams_on_client_port", u8::from(streams).to_string()));
     for (name, value) in report.election.clone() {
         match fields.iter_mut().find(|(known, _)| *known == name) {
             Some((_, default)) => *default = value,
