@@ -3,6 +3,7 @@
 
 use kevy_config::{ConfigFile, Inputs};
 use kevy_config::{Configuration, Launch, Settings};
+use std::fmt::Debug;
 
 /// A file that is included has the first lines of the same text.
 fn resolve(name: &str, text: &str) -> Option<Configuration> {
@@ -23,10 +24,18 @@ fn resolve(name: &str, text: &str) -> Option<Configuration> {
 
 /// The settings that a file states. `launch` says how they were given.
 fn stated(configuration: &Configuration) -> Settings {
-    Settings {
-        launch: Launch::default(),
-        ..configuration.settings.clone()
-    }
+    let mut settings = configuration.settings.clone();
+    settings.launch = Launch::default();
+    settings
+}
+
+/// The sections of a `kevy.toml`, which has no place for the directives that kevy ignores.
+fn sections(of: &Settings) -> impl PartialEq + Debug {
+    (
+        (&of.server, &of.memory, &of.encoding, &of.monitoring),
+        (&of.cluster, &of.persistence, &of.replication),
+        (&of.metrics, &of.search, &of.bloom),
+    )
 }
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
@@ -34,7 +43,7 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
         return;
     };
     let converted = resolve("kevy.toml", &first.to_toml()).expect("it is converted");
-    assert_eq!(stated(&converted), stated(&first));
+    assert_eq!(sections(&converted.settings), sections(&first.settings));
     let mut changed = first;
     let maxmemory = (changed.settings.server.maxmemory ^ 1).to_string();
     _ = (changed.settings).config_set(&[b"maxmemory", maxmemory.as_bytes()]);

@@ -216,11 +216,11 @@ impl Server {
         Ok((cursor, keys.iter().map(text).collect()))
     }
 
-    /// The code of each function library. Redis 6 has none.
+    /// The code of each function library. Redis 6 has none. A user who may not list them gets an error, since there may be some.
     pub(crate) fn libraries(&mut self) -> io::Result<BTreeMap<Bytes, Bytes>> {
         let words: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
         let reply = self.ask(&words)?;
-        if is_unknown_command(&reply) {
+        if is_unknown_command(&reply) && !is_refused(&reply) {
             return Ok(BTreeMap::new());
         }
         let reply = self.success("FUNCTION", reply)?;

@@ -12,6 +12,7 @@ use crate::glommio_host::network::DOORBELL;
 use crate::glommio_host::probe;
 use crate::glommio_host::runtime::{Running, Runtime};
 use crate::history::Archiver;
+use crate::import::{adopt_working_directory, has_replicated_log};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
 use crate::startup::container::Container;
@@ -44,7 +45,10 @@ use std::sync::mpsc::{Receiver, channel};
 ///
 /// `config_file` is the file that `CONFIG REWRITE` replaces.
 pub(crate) fn run(configuration: Configuration, config_file: Option<PathBuf>) -> ExitCode {
-    let settings = configuration.settings;
+    let mut settings = configuration.settings;
+    if configuration.has_default_dir {
+        adopt_working_directory(&mut settings);
+    }
     let logged = logging::start_for(&settings);
     abort_on_panic();
     for warning in &configuration.warnings {
@@ -82,10 +86,7 @@ fn serve(mut settings: Settings, process: Process, daemon: Daemon) -> Result<(),
     signals::start().map_err(StartError::while_doing("listen for signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
-    let directory = ServerDirectory::new(
-        Path::new(&settings.server.dir),
-        &settings.persistence.dbfilename,
-    );
+    let directory = ServerDirectory::new(&settings);
     let mut common = Common {
         board: settings.metrics.listen.map(metrics::serve).transpose()?,
         directory: Arc::new(directory),
@@ -99,6 +100,12 @@ fn serve(mut settings: Settings, process: Process, daemon: Daemon) -> Result<(),
     // Lock the directory only if persistence is on, so that servers that write nothing can share one.
     if settings.persistence.aof || !settings.persistence.save.is_empty() {
         common.directory.lock()?;
+    }
+    if !settings.persistence.aof && has_replicated_log(&settings) {
+        tracing::info!(
+            "Replication has used the log, so it stays on. `CONFIG SET appendonly no` turns it off"
+        );
+        settings.persistence.aof = true;
     }
     if settings.persistence.aof {
         common.directory.note_log_loaded();

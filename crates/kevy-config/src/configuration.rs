@@ -41,6 +41,8 @@ pub struct Configuration {
     pub settings: Settings,
     /// Problems that do not keep the server from starting.
     pub warnings: Vec<Fault>,
+    /// Whether `dir` was left unset.
+    pub has_default_dir: bool,
     /// Whether a `redis.conf` left `threads` unset. The `kevy.toml` generated from it then has `threads = 0`, for one thread per core.
     pub(crate) has_threads_of_machine: bool,
 }
@@ -73,6 +75,7 @@ impl Configuration {
         Ok(Self {
             has_threads_of_machine: inputs.file.as_ref().is_some_and(is_redis_conf)
                 && draft.origin_of(&["threads"]) == Origin::Default,
+            has_default_dir: draft.origin_of(&["dir"]) == Origin::Default,
             settings: draft.settings,
             warnings: draft.warnings,
         })

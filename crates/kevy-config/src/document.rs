@@ -250,6 +250,7 @@ mod tests {
              client_output_buffer_limit = 'normal 1 2 3'\n[cluster]\nenabled = true\nport_base = 7000",
         );
         let configuration = crate::Configuration {
+            has_default_dir: false,
             settings,
             warnings: Vec::new(),
             has_threads_of_machine: false,

@@ -59,6 +59,7 @@ mod durability;
 mod eviction;
 mod fault;
 mod file;
+mod launch;
 pub mod live;
 mod membership;
 mod metrics;
@@ -83,11 +84,12 @@ pub use directive::row::{Row, rows};
 pub use durability::Guarantee;
 pub use fault::{Fault, Origin};
 pub use kevy_engine::keyspace::Policy;
+pub use launch::Launch;
 pub use replication::ReplicationRole;
 pub use save_points::SavePoint;
 pub use settings::{
-    Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Search,
-    Server, Settings,
+    Cluster, Encoding, Memory, Metrics, Monitoring, Persistence, Replication, Search, Server,
+    Settings,
 };
 pub use shutdown::ShutdownOptions;
 pub use sources::{ConfigFile, Inputs};

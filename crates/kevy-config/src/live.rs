@@ -144,6 +144,14 @@ impl Settings {
                 .set(self, &String::from_utf8_lossy(value))
                 .map_err(|reason| failed(target.name(), &reason))?;
         }
+        let forbids_failover =
+            Ignored::named(NO_FAILOVER).is_some_and(|it| self.ignored.get(it) == "yes");
+        if forbids_failover && self.replication.replica_priority != Some(0) {
+            return Err(failed(
+                "replica-priority",
+                "it is 0 while cluster-replica-no-failover is on",
+            ));
+        }
         Ok(targets.iter().map(Target::name).collect())
     }
 }
@@ -583,6 +591,7 @@ mod tests {
         ] {
             assert_eq!(value(&set(&[name, written]).unwrap(), read), shown);
         }
+        assert!(set(&[NO_FAILOVER, "yes", "replica-priority", "50"]).is_err());
         for (name, written, reason) in [
             (
                 "repl-timeout",

@@ -6,8 +6,8 @@ use crate::eviction::ClientMemory;
 use crate::monitoring::Percentile;
 use crate::redis::IgnoredValues;
 use crate::{
-    AppendFsync, DEFAULT_DATABASES, HandbackChoice, LogFormat, LogLevel, OutputLimits, Permission,
-    RedisFileChoice, ReplicationRole, SavePoint, ShutdownOptions,
+    AppendFsync, DEFAULT_DATABASES, HandbackChoice, Launch, LogFormat, LogLevel, OutputLimits,
+    Permission, ReplicationRole, SavePoint, ShutdownOptions,
 };
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use kevy_engine::EventClasses;
@@ -495,17 +495,4 @@ impl Replication {
 pub struct Metrics {
     /// Where metrics and probes are served over HTTP, if anywhere.
     pub listen: Option<SocketAddr>,
-}
-
-/// How the server was started, beyond the values of its settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Launch {
-    /// Whether `threads` differs from the number of cores, so that a rewritten file must state it.
-    pub overrides_threads: bool,
-    /// Whether `--include` was given. Its files would be read after a rewritten file, and override it.
-    pub(crate) has_include_flag: bool,
-    /// Which of the `redis_files` the first start loads.
-    pub redis_file: RedisFileChoice,
-    /// Whether `save` is empty on request, and not merely by default.
-    pub(crate) declines_saves: bool,
 }

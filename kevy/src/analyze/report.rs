@@ -226,8 +226,10 @@ impl Prefix {
         let types = rows(totals.by_type.clone().into_iter()).into_iter();
         Self {
             database,
+            example: totals.example.clone().filter(|key| {
+                children.is_empty() && pattern.as_ref().is_some_and(|pattern| pattern != key)
+            }),
             pattern,
-            example: totals.example.clone().filter(|_| children.is_empty()),
             size: totals.all.into(),
             keys_with_deadline: Size::from(totals.by_deadline[1]).keys,
             types: types.map(|row| row.name).collect(),

@@ -133,6 +133,16 @@ fn split_flag(word: OsString) -> Vec<OsString> {
     vec![flag.into(), unquoted.unwrap_or(value).into()]
 }
 
+/// Puts a flag with one of Redis's names into lower case, since `redis-server` takes them in any.
+fn in_lower_case(word: OsString) -> OsString {
+    let name = word.to_str().and_then(|text| text.strip_prefix("--"));
+    let mut known = rows()
+        .flat_map(kevy_config::Directive::names)
+        .chain(redis::other_names());
+    let found = name.and_then(|name| known.find(|known| known.eq_ignore_ascii_case(name)));
+    found.map_or(word, |name| format!("--{name}").into())
+}
+
 /// Rewrites `redis-server`'s multi-word values (`--save 60 1`) as single arguments (`--save=60 1`). Stops at a subcommand.
 pub(super) fn join_values(
     words: impl IntoIterator<Item = OsString>,
@@ -146,7 +156,11 @@ pub(super) fn join_values(
             || is_subcommand(word))
     };
     let (mut words, mut joined) = (
-        words.into_iter().flat_map(split_flag).peekable(),
+        words
+            .into_iter()
+            .flat_map(split_flag)
+            .map(in_lower_case)
+            .peekable(),
         Vec::new(),
     );
     while let Some(word) = words.next() {

@@ -1,7 +1,7 @@
 //! Compares one key by *probes*: requests that both servers must answer identically. Each covers a bounded part of the value, and the
 //! first server's reply determines the next.
 
-use crate::client::{self, Server, field, is_unknown_command, items, text};
+use crate::client::{self, Server, field, is_redirection, is_unknown_command, items, text};
 use crate::endpoint::unexpected;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::rdb::payload::canonical_module_value;
@@ -224,6 +224,10 @@ impl Probe {
             // Tolerate an error reply here, since a server may forbid `MEMORY USAGE`. A value of unknown size is read in pages
             // that start at one element.
             (Self::Size(_), _) => reply,
+            // A node of a cluster does not have a key that it redirects. One that has just moved is checked again.
+            (Self::Type, _) if is_redirection(&reply) => Reply::Simple("none".into()),
+            (Self::Origin, _) if is_redirection(&reply) => Reply::Integer(0),
+            _ if is_redirection(&reply) => reply,
             (_, Reply::Error(error))
                 if CHANGED
                     .iter()

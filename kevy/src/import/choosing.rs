@@ -26,6 +26,27 @@ const HEAD_BYTES: u64 = 256;
 /// How far a modification time may lie after a recorded time that it really precedes, since both can be rounded.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3);
 
+/// Replaces the default `dir` by the working directory if only that has data, since Redis keeps its files there.
+pub(crate) fn adopt_working_directory(settings: &mut Settings) {
+    let has_data = |directory: &str| {
+        let names = settings.persistence.redis_files.iter().map(String::as_str);
+        (names.chain([LAYOUT_FILE])).any(|name| Path::new(directory).join(name).exists())
+    };
+    if has_data(".") && !has_data(&settings.server.dir) {
+        settings.server.dir = ".".into();
+    }
+}
+
+/// Whether a server that asks for save points and no log has used one for replication, which still has the newest data.
+pub(crate) fn has_replicated_log(settings: &Settings) -> bool {
+    let path = Path::new(&settings.server.dir);
+    let marker = path.join(SWITCHED_FILE).metadata();
+    settings.launch.relies_on_saves
+        && marker.is_ok_and(|file| file.len() > 0)
+        && path.join(LAYOUT_FILE).exists()
+        && last_change(&path.join(&settings.persistence.dbfilename)) <= last_change_of_log(path)
+}
+
 /// With the log on, imports RDB or AOF files if the directory has no kevy data. With the log off, returns the data to start with.
 pub(crate) fn load_at_start(
     settings: &Settings,

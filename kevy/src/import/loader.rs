@@ -3,6 +3,7 @@
 //! Keys of an RDB file are inserted directly, and the commands of an AOF are executed by the engine. Everything goes into one keyspace, so
 //! that a command may use keys of any shard.
 
+mod commands;
 mod indexes;
 mod refusal;
 mod scripts;
@@ -12,32 +13,23 @@ use super::newer::{self, Skipped};
 use super::placing::Placing;
 use super::report::Report;
 use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
-use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::{Access, ExpiryMode};
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::rdb::is_newer;
 use kevy_engine::redis_aof::{AofFault, AofReader, AofStep};
 use kevy_engine::{Effects, Keyspace};
-use kevy_log::{Effect, Replayer, Spill};
+use kevy_log::{Replayer, Spill};
+use kevy_node::CommandTable;
 use kevy_node::scripting::LibrarySet;
-use kevy_node::{CommandTable, Handler};
 use kevy_proto::log::MAX_DATABASES;
-use kevy_proto::resp::{Args, RequestBuffer};
+use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
 use refusal::Refusal;
 use std::path::Path;
 
 /// Loaded keys are flushed to disk when they reach this estimated size, unless AOF commands that could change them follow.
 const MEMORY_BYTES: usize = 64 << 20;
-/// AOF commands that are skipped, because they affect no state that kevy stores.
-const NOT_KEPT: [&[u8]; 5] = [
-    b"SCRIPT",
-    b"PUBLISH",
-    b"SPUBLISH",
-    b"XCFGSET",
-    b"XIDMPRECORD",
-];
 
 /// Loads RDB and AOF files into a keyspace.
 pub(super) struct Loader {
@@ -354,120 +346,6 @@ impl Loader {
             }
             None => Ok(()),
         }
-    }
-
-    /// Whether the command moves keys between databases, of which `--database` imports only one.
-    fn crosses_databases(&self, args: Args<'_>) -> bool {
-        let is = |name: &[u8]| args.at(0).eq_ignore_ascii_case(name);
-        self.chosen.is_some()
-            && (is(b"MOVE") || is(b"SWAPDB") || is(b"COPY") && copy_database(args).is_some())
-    }
-
-    fn carry_out(&mut self, args: Args<'_>) -> Result<(), Refusal> {
-        let is = |name: &[u8]| args.at(0).eq_ignore_ascii_case(name);
-        if self.crosses_databases(args) {
-            return Err(Refusal::BetweenDatabases);
-        }
-        if is(b"SCRIPT") && args.len() == 3 && args.at(1).eq_ignore_ascii_case(b"LOAD") {
-            _ = self.libraries.load_script(args.at(2));
-        }
-        if is(b"EVAL") && args.len() > 1 && !self.is_wanted() {
-            _ = self.libraries.load_script(args.at(1));
-        }
-        if let Some(name) = NOT_KEPT.iter().find(|name| is(name)) {
-            self.report.not_kept(&String::from_utf8_lossy(name));
-            return Ok(());
-        }
-        if is(b"FUNCTION") {
-            self.report.requests += 1;
-            return self.libraries.apply(args).map_err(Refusal::Reply);
-        }
-        if let Some(request) = kevy_engine::search::from_redis(args) {
-            self.define_index(&request);
-            return Ok(());
-        }
-        // With `--database`, skip the commands of other databases. `FLUSHALL` is the exception, since it empties the imported one
-        // too.
-        if !self.is_wanted() && !is(b"FLUSHALL") {
-            let elsewhere = self.report.elsewhere.entry(self.current).or_default();
-            elsewhere.requests += 1;
-            return Ok(());
-        }
-        if is(b"EVAL") || is(b"EVALSHA") {
-            return self.evaluate(args);
-        }
-        if let Some(kind) = newer::unsupported_type(args) {
-            let Some(skipped) = &mut self.skipped else {
-                return Err(Refusal::Unsupported(kind));
-            };
-            skipped.add(self.keyspace.database(), args.at(1), kind);
-            if is(b"RESTORE") {
-                self.keyspace.take(args.at(1));
-            }
-            return Ok(());
-        }
-        self.fetch_if_inspected(args)?;
-        if is(b"XNACK") {
-            self.report.requests += 1;
-            return newer::xnack(&mut self.keyspace, self.now, args, &mut self.effects)
-                .map_err(Refusal::Reply);
-        }
-        if newer::is_delivery(args) {
-            newer::count_delivery(&mut self.keyspace, self.now, args, &mut self.effects);
-        }
-        let limited = || {
-            newer::with_entries_read_limited(&self.keyspace, args)
-                .filter(|_| self.limits_entries_read)
-        };
-        match newer::without_producer(args).or_else(limited) {
-            Some(_) if newer::is_repeated_entry(args) => Ok(()),
-            Some(plain) => self.run(plain.args()),
-            None => self.run(args),
-        }
-    }
-
-    fn run(&mut self, args: Args<'_>) -> Result<(), Refusal> {
-        let found = self.commands.find(args).map_err(Refusal::Reply)?;
-        let Handler::Engine(command) = found.handler else {
-            return Err(Refusal::Misplaced);
-        };
-        if let Some(skipped) = &mut self.skipped
-            && skipped.follow(command, args, &mut self.keyspace)
-        {
-            return Ok(());
-        }
-        self.report.requests += 1;
-        if self.defer(args)? {
-            return Ok(());
-        }
-        let effect = Effect {
-            database: self.keyspace.database(),
-            command,
-            args,
-        };
-        let result =
-            self.replayer
-                .apply_effect(&mut self.keyspace, &mut self.effects, effect, self.now);
-        let is_ambiguous = self.effects.take_ambiguity();
-        // A JSON command can fail because an earlier one had another result here, or because its path has the syntax of a later Redis.
-        if is_ambiguous || (result.is_err() && command.group == "json") {
-            if command.group == "json" && self.skipped.is_none() {
-                return Err(Refusal::Ambiguous);
-            }
-            let first = || {
-                (
-                    0,
-                    format!(
-                        "{} \"{}\"",
-                        command.name.to_ascii_uppercase(),
-                        args.at(1).escape_ascii()
-                    ),
-                )
-            };
-            self.report.ambiguous.get_or_insert_with(first).0 += 1;
-            return Ok(());
-        }
-        result.map_err(Refusal::Reply)
     }
 
     fn is_wanted(&self) -> bool {

@@ -24,7 +24,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use choosing::load_at_start;
+pub(crate) use choosing::{adopt_working_directory, has_replicated_log, load_at_start};
 pub(crate) use target::refuse_used;
 
 use crate::glommio_host::clock::HostClock;

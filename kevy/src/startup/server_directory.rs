@@ -3,14 +3,15 @@
 use super::StartError;
 use super::data_directory::{self, file_names};
 use crate::glommio_host::clock::HostClock;
+use kevy_config::Settings;
 use kevy_log::fs::{DirectoryLock, FileDisk};
-use kevy_log::{AsideReason, LAYOUT_FILE, Layout, at_once, set_aside};
-use kevy_node::durability::{DataDirectory, Listing, UNFINISHED_FILE};
+use kevy_log::{AsideReason, Disk, DiskAction, LAYOUT_FILE, Layout, at_once, set_aside};
+use kevy_node::durability::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 use kevy_node::host::Clock;
 use kevy_node::replication::{SENDING_FILE, SPOOL_FILE};
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
@@ -20,16 +21,20 @@ use std::time::SystemTime;
 pub(crate) struct ServerDirectory {
     path: PathBuf,
     dump_file: String,
+    creates_dump: bool,
+    relies_on_saves: bool,
     lock: Mutex<Option<DirectoryLock>>,
     /// Any log in the directory was loaded or written by this server, so a save may delete it.
     knows_log: AtomicBool,
 }
 
 impl ServerDirectory {
-    pub(crate) fn new(path: &Path, dump_file: &str) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            path: path.to_owned(),
-            dump_file: dump_file.to_owned(),
+            path: settings.server.dir.clone().into(),
+            dump_file: settings.persistence.dbfilename.clone(),
+            creates_dump: settings.creates_dump(),
+            relies_on_saves: settings.launch.relies_on_saves,
             lock: Mutex::default(),
             knows_log: AtomicBool::default(),
         }
@@ -90,8 +95,25 @@ impl DataDirectory for ServerDirectory {
         &self.dump_file
     }
 
-    fn has_dump(&self) -> bool {
-        self.path.join(&self.dump_file).exists()
+    fn wants_dump(&self) -> bool {
+        self.creates_dump || self.path.join(&self.dump_file).exists()
+    }
+
+    fn absolute_path(&self) -> String {
+        let path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
+        path.components().as_path().display().to_string()
+    }
+
+    fn note_replication(&self) {
+        if !self.relies_on_saves {
+            return;
+        }
+        let mark = DiskAction::Replace("replication\n".into());
+        if let Err(error) = at_once(FileDisk::new(&self.path).perform(SWITCHED_FILE, mark)) {
+            tracing::warn!(
+                "Replicas will not follow this server by themselves after its restart: {error}"
+            );
+        }
     }
 
     fn mark_log_as_newest(&self) -> Result<(), String> {

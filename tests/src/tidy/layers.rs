@@ -382,6 +382,7 @@ const UNSAFE_LEAVES: &[&str] = &[
     "kevy/src/memory/allocator.rs",
     "kevy/src/memory/shared_heap.rs",
     "kevy/src/memory/thread_cache.rs",
+    "kevy/src/startup/daemon.rs",
 ];
 
 /// Unsafe code outside of [`UNSAFE_LEAVES`].

@@ -1,6 +1,7 @@
 //! `kevy analyze` on kevy and on Redis. Put another `redis-server` first in `PATH` to test with it.
 
 mod page;
+mod services;
 
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::contents::run;
@@ -428,15 +429,10 @@ fn a_failure_says_what_is_wrong() {
     let (redis, unused) = (Redis::start(), free_ports(1));
     let mut client = redis.connect();
     run(&mut client, "SET k v");
-    run(&mut client, "ACL SETUSER default -memory");
+    run(&mut client, "ACL SETUSER default -scan");
     for (port, flags, code, expected) in [
         (unused.first(), &[][..], 1, "Name a running server"),
-        (
-            redis.port(),
-            &[],
-            1,
-            "MEMORY USAGE: the server replied: NOPERM",
-        ),
+        (redis.port(), &[], 1, "SCAN: the server replied: NOPERM"),
         (
             redis.port(),
             &["--html", "no/page.html"],
@@ -491,72 +487,5 @@ fn the_parts_add_up_to_the_used_memory_and_name_search_indexes() {
         analyze(server.port(), &[])
             .stdout
             .contains(r"id:*  (such as id:\x00\x0")
-    );
-}
-
-#[test]
-fn a_named_user_is_logged_in_and_may_lack_memory_usage() {
-    let redis = Redis::start();
-    let mut client = redis.connect();
-    fill(&mut client, 100, |at| {
-        ["RPUSH".into(), format!("k:{at}"), "v".repeat(1000)].into()
-    });
-    run(
-        &mut client,
-        "ACL SETUSER analyst on nopass ~* +@all -memory -object -client",
-    );
-    let report = report(redis.port(), &["--user", "analyst"]);
-    assert!(
-        report["notes"].to_string().contains("refuses MEMORY USAGE"),
-        "{report}"
-    );
-    assert!(
-        (100_000..120_000).contains(&report["bytes"].as_u64().unwrap()),
-        "{report}"
-    );
-    assert_eq!(analyze(redis.port(), &["--user", "nobody"]).code, Some(1));
-}
-
-#[test]
-fn both_nodes_of_a_cluster_are_analyzed_while_a_slot_moves() {
-    let buses = free_ports(2);
-    let nodes = [0, 1].map(|at| {
-        let flags = [
-            "--cluster-enabled",
-            "yes",
-            "--cluster-port",
-            &buses.at(at).to_string(),
-        ];
-        Redis::start_in(tempfile::tempdir().unwrap(), &flags)
-    });
-    let [mut source, mut target] = [0, 1].map(|at| nodes[at].connect());
-    run(&mut source, "CLUSTER ADDSLOTSRANGE 0 16383");
-    run(
-        &mut source,
-        &format!("CLUSTER MEET 127.0.0.1 {} {}", nodes[1].port(), buses.at(1)),
-    );
-    for node in [&mut source, &mut target] {
-        let is_ready = |info: String| {
-            info.contains("cluster_state:ok") && info.contains("cluster_known_nodes:2")
-        };
-        poll(|| is_ready(node.run("CLUSTER INFO").text()).then_some(())).unwrap();
-    }
-    run(&mut source, "MSET {b}1 v {b}2 v {b}3 v");
-    let slot = source.run("CLUSTER KEYSLOT {b}").integer();
-    let ids = [&mut source, &mut target].map(|node| node.run("CLUSTER MYID").text());
-    for (node, line) in [
-        (&mut target, format!("IMPORTING {}", ids[0])),
-        (&mut source, format!("MIGRATING {}", ids[1])),
-    ] {
-        poll(|| (node.run(&format!("CLUSTER SETSLOT {slot} {line}")) == Reply::ok()).then_some(()))
-            .unwrap();
-    }
-    run(
-        &mut source,
-        &format!("MIGRATE 127.0.0.1 {} {{b}}1 0 60000", nodes[1].port()),
-    );
-    assert_eq!(
-        nodes.map(|node| report(node.port(), &[])["keys"].clone()),
-        [2, 1]
     );
 }

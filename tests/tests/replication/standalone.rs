@@ -1,10 +1,13 @@
 //! A server without a role takes replicas at the port of its clients, without a restart.
 
+use kevy_tests::connection::Connection;
 use kevy_tests::contents::{fill, run};
 use kevy_tests::load::Load;
+use kevy_tests::ports::free_ports;
+use kevy_tests::process::{Process, Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::Spec;
+use kevy_tests::server::{Spec, bare_kevy};
 
 /// The primary has no token before its first replica has connected.
 fn follow(replica: &Node, primary: &Node) {
@@ -200,10 +203,8 @@ fn with_save_points() -> kevy_tests::server::Server {
     server
 }
 
-fn await_copy(replica: &mut kevy_tests::connection::Connection, key: &str) {
-    let copied = kevy_tests::process::poll(|| {
-        (replica.ask(&["GET", key]) == Reply::bulk("v")).then_some(())
-    });
+fn await_copy(replica: &mut Connection, key: &str) {
+    let copied = poll(|| (replica.ask(&["GET", key]) == Reply::bulk("v")).then_some(()));
     assert!(
         copied.is_some(),
         "{}",
@@ -229,13 +230,55 @@ fn a_primary_with_save_points_switches_its_log_on_and_lists_the_announced_addres
     run(&mut client, "SET new v");
     await_copy(&mut replica.connect(), "new");
 
-    let (_, directory) = primary.stop(kevy_tests::process::Signal::KILL);
+    let (_, directory) = primary.stop(Signal::KILL);
     let primary = Spec::threads(2)
         .durable()
         .arg("--appendonly")
         .arg("no")
         .start_in(directory);
     assert_eq!(primary.connect().run("DBSIZE"), Reply::Integer(2));
+}
+
+#[test]
+fn a_replica_resumes_after_restarts_of_a_primary_that_has_only_save_points() {
+    let (ports, directory) = (free_ports(1), tempfile::tempdir().unwrap());
+    let start = || {
+        let mut command = bare_kevy();
+        command.args(["--threads", "2", "--appendonly", "no", "--dir"]);
+        command.arg(directory.path());
+        command.args(["--port", &ports.first().to_string()]);
+        let process = Process::spawn("primary", command, directory.path());
+        let mut client = poll(|| Connection::connect(ports.first()).ok()).unwrap();
+        poll(|| matches!(client.run("DBSIZE"), Reply::Integer(_)).then_some(())).unwrap();
+        (process, client)
+    };
+    let stop = |mut process: Process, signal| {
+        process.signal(signal);
+        process.wait();
+    };
+    let (mut primary, mut client) = start();
+    let replica = Spec::threads(1).durable().start();
+    let request = format!("REPLICAOF 127.0.0.1 {}", ports.first());
+    run(&mut replica.connect(), &request);
+    for (key, signal) in [
+        ("a", Signal::TERM),
+        ("b", Signal::KILL),
+        ("c", Signal::TERM),
+    ] {
+        run(&mut client, &format!("SET {key} v"));
+        await_copy(&mut replica.connect(), key);
+        run(&mut client, "SAVE");
+        stop(primary, signal);
+        (primary, client) = start();
+    }
+    drop(replica);
+    stop(primary, Signal::TERM);
+    (primary, client) = start();
+    run(&mut client, "CONFIG SET appendonly no");
+    stop(primary, Signal::TERM);
+    let (_primary, mut client) = start();
+    assert_eq!(client.run("DBSIZE"), Reply::Integer(3));
+    assert_eq!(client.run("CONFIG GET appendonly").items()[1].text(), "no");
 }
 
 #[test]
@@ -267,5 +310,5 @@ fn a_redis_lists_kevy_under_its_announced_address() {
             .text()
             .contains("slave0:ip=replica.example,port=7,")
     };
-    assert!(kevy_tests::process::poll(|| is_listed().then_some(())).is_some());
+    assert!(poll(|| is_listed().then_some(())).is_some());
 }

@@ -83,6 +83,7 @@ const LATER: &[(&[&str], &str)] = &[
         "Redis 8.6",
     ),
     (&["delex", "digest", "msetex"], "Redis 8.4"),
+    (&["increx"], "Redis 8.8"),
     (&["client|capa", "delifeq"], "Valkey"),
     (
         &[

@@ -29,6 +29,8 @@ fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
             .unwrap()
             .starts_with(b"# Gr\xf6\xdfe\n")
     );
+    let rewritten = String::from_utf8_lossy(&std::fs::read(&path).unwrap()).into_owned();
+    assert!(rewritten.contains("\nrepl-timeout 99\n"), "{rewritten}");
     let (_, data) = server.stop(Signal::TERM);
     let server = spec.start_in(data);
     let mut client = server.connect();
@@ -48,7 +50,7 @@ fn check_config_converts_a_file_with_the_files_that_it_includes() {
     let files = [
         (
             "redis.conf",
-            "bind 127.0.0.1 -::1\ninclude part?.conf\nlogfile x\nappendonly yes",
+            "bind 127.0.0.1 -::1\ninclude part?.conf\nio-threads 4\nappendonly yes",
         ),
         ("part1.conf", "hz 20\nmaxmemory 1gb"),
         ("part2.conf", "hz 30"),
@@ -95,7 +97,13 @@ fn a_password_refuses_the_start() {
 #[test]
 fn an_optional_address_that_the_machine_lacks_is_skipped() {
     // 192.0.2.0/24 is reserved for documentation.
-    let flags = ["--bind", "-192.0.2.1", "--shutdown-timeout", "3"];
+    let flags = [
+        "--bind",
+        "127.0.0.1",
+        "-192.0.2.1",
+        "--Shutdown-Timeout",
+        "3",
+    ];
     let server = flags.into_iter().fold(Spec::threads(2), Spec::arg).start();
     let timeout = server.connect().run("CONFIG GET shutdown-timeout");
     assert_eq!(timeout.items()[1].text(), "3");
@@ -212,6 +220,8 @@ fn redis_starts_with_a_file_in_which_every_live_setting_and_the_role_were_rewrit
         let other = match (&*name, &*value) {
             ("appendonly", _) => continue,
             ("maxmemory-policy", _) => "allkeys-tinylfu".into(),
+            // After one second, the server would close this client while a Redis starts.
+            ("timeout", _) => "1000".into(),
             (_, "yes") => "no".into(),
             (_, "no") => "yes".into(),
             _ => value
@@ -288,5 +298,38 @@ fn a_configuration_is_read_from_standard_input_alone_or_after_a_file() {
                 .all(|wanted| text.lines().any(|line| line == *wanted)),
             "{output:?}"
         );
+    }
+}
+
+#[test]
+fn the_files_of_a_redis_in_the_working_directory_are_used_unless_dir_is_given() {
+    let redis = Redis::start();
+    assert_eq!(redis.connect().run("SET k v"), Reply::ok());
+    assert_eq!(redis.connect().run("SAVE"), Reply::ok());
+    let directory = redis.stop();
+    let home = directory.path().canonicalize().unwrap();
+    for (flags, keys, dir) in [
+        (&[][..], 1, home.clone()),
+        (&["--dir", "./other"], 0, home.join("other")),
+    ] {
+        let (ports, files) = (free_ports(1), TempDir::new().unwrap());
+        let mut command = kevy_tests::server::bare_kevy();
+        command.args(["--threads", "1", "--port", &ports.first().to_string()]);
+        command.args(flags).current_dir(&home);
+        let _process = Process::spawn("kevy", command, files.path());
+        let mut client = poll(|| Connection::connect(ports.first()).ok()).unwrap();
+        assert!(poll(|| (client.run("DBSIZE") == Reply::Integer(keys)).then_some(())).is_some());
+        let shown = client.run("CONFIG GET dir").items()[1].text();
+        assert_eq!(Some(&*shown), dir.to_str());
+    }
+}
+
+#[test]
+fn a_save_creates_the_dump_beside_the_log_only_under_a_configuration_for_redis() {
+    for (flags, creates) in [(&["--appendonly", "yes"][..], true), (&[], false)] {
+        let spec = flags.iter().fold(Spec::threads(2).durable(), Spec::arg);
+        let server = spec.start();
+        assert_eq!(server.connect().run("SAVE"), Reply::ok());
+        assert_eq!(server.directory().join("dump.rdb").exists(), creates);
     }
 }

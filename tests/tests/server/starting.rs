@@ -206,7 +206,14 @@ fn probes_are_answered_during_an_import_and_a_signal_ends_it_without_a_save() {
         let mut process = Process::spawn("kevy", command, files.path());
         let mut client = poll(|| kevy_tests::connection::Connection::connect(ports.first()).ok())
             .expect("the port is bound before the import");
-        for line in ["PING", "GET k", "SET k v", "SAVE", "BGSAVE"] {
+        for line in [
+            "PING",
+            "GET k",
+            "SET k v",
+            "SAVE",
+            "BGSAVE",
+            "DEBUG POPULATE 5",
+        ] {
             assert!(client.run(line).error().starts_with("LOADING"), "{line}");
         }
         assert_eq!(super::info(&mut client, "persistence", "loading"), "1");

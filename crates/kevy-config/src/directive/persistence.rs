@@ -89,7 +89,7 @@ pub(super) static ROWS: &[Directive] = &[
             expects: "the name of a file in dir",
         },
         live: Live::Protected,
-        about: "The RDB file that a server without the log saves and loads. With the log, saves update it if it exists.",
+        about: "The RDB file that a server without the log saves and loads. With the log, saves write it if it exists, or if the configuration is one for Redis.",
         ..ROW
     },
     Directive {

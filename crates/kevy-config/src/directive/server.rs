@@ -242,7 +242,7 @@ pub(super) static ROWS: &[Directive] = &[
             },
         },
         live: Live::Protected,
-        about: "Data directory.",
+        about: "Data directory. If it is unset, and only the working directory has data of kevy or Redis, that one is used.",
         ..ROW
     },
     Directive {

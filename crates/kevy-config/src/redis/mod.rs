@@ -266,6 +266,8 @@ impl Draft {
         self.complete_persistence();
         let deferred = std::mem::take(&mut self.deferred);
         self.choose_redis_files(&deferred);
+        let persistence = &self.settings.persistence;
+        self.settings.launch.relies_on_saves = !persistence.aof && !persistence.save.is_empty();
         if let Some(origin) = deferred.no_failover {
             self.set_by_name("replica-priority", "0", origin);
         }

@@ -32,11 +32,16 @@ fn with_ignored(text: &str, wanted: &Settings) -> Result<String, String> {
         let (names, value) = (directive.names(), wanted.ignored.get(directive));
         let in_file = names.iter().find(|name| is_in_file(&text, name));
         let name = in_file.unwrap_or(&names[0]);
-        let mark = if in_file.is_some() { "" } else { KEVY_ONLY };
+        let is_known = in_file.is_some() || is_in_redis_7(name);
+        let mark = if is_known { "" } else { KEVY_ONLY };
         let line = mark.to_owned() + &line_of(name, value, takes_several_words(name));
         text = with_lines(&text, names, vec![line]);
     }
     Ok(text)
+}
+
+fn is_in_redis_7(name: &str) -> bool {
+    IN_REDIS_7.split_ascii_whitespace().any(|it| it == name)
 }
 
 /// Whether Redis reads this directive in the file, which shows that the file's Redis version understands it.
@@ -147,12 +152,8 @@ fn lines_of(row: Row, wanted: &Settings, text: &str) -> Vec<String> {
         takes_several_words(row.name),
     );
     let kevy_line = KEVY_ONLY.to_owned() + &line_of(row.name, &exact, may_have_spaces);
-    let is_known = |name: &&str| {
-        IN_REDIS_7
-            .split_ascii_whitespace()
-            .any(|known| known == *name)
-            || IN_SOME_REDIS.contains(name) && is_in_file(text, name)
-    };
+    let is_known =
+        |name: &&str| is_in_redis_7(name) || IN_SOME_REDIS.contains(name) && is_in_file(text, name);
     let Some(name) = row.names().find(is_known) else {
         return vec![kevy_line];
     };

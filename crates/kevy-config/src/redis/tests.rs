@@ -355,6 +355,8 @@ fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
             assert_eq!(declines_saves, name == "save");
             let choice = std::mem::take(&mut resolved.settings.launch.redis_file);
             assert_eq!(choice == RedisFileChoice::First, name == "appendonly");
+            let has_default_dir = std::mem::replace(&mut resolved.has_default_dir, true);
+            assert_eq!(has_default_dir, name != "dir");
             assert_eq!(resolved, defaults, "{name}");
         }
     }

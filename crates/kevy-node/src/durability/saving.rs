@@ -20,6 +20,7 @@ const SAVE_FAILS: ErrorReply = ErrorReply::text(
 /// attempt, and no sign of lost data.
 pub const UNFINISHED_FILE: &str = "kevy.importing";
 /// A marker file that records that the log was switched on at run time. The next start loads the log even if `appendonly` is off.
+/// The file is not empty if replication has used the log, which the next start then leaves on.
 pub const SWITCHED_FILE: &str = "kevy.switched";
 
 /// Access to the data directory, for a server that may start to persist at run time. Without it the server cannot save
@@ -28,8 +29,14 @@ pub trait DataDirectory: Debug + Send + Sync {
     /// The name of the RDB file that is saved.
     fn dump_file(&self) -> &str;
 
-    /// Whether that file exists.
-    fn has_dump(&self) -> bool;
+    /// Whether saves write that file beside the log: it exists, or the configuration asks for it.
+    fn wants_dump(&self) -> bool;
+
+    /// The absolute path of the directory.
+    fn absolute_path(&self) -> String;
+
+    /// Records that replication uses the log, so that a restart keeps it on. Only the log tells replicas that no data was lost.
+    fn note_replication(&self);
 
     /// Makes the log count as newer than any RDB file that has been written so far, so that no start prefers such a file to it.
     ///
@@ -60,8 +67,8 @@ pub(crate) struct Saving {
     pub(crate) directory: OnceLock<Arc<dyn DataDirectory>>,
     /// The log is on and complete, so a restart would load it.
     pub(crate) is_logged: AtomicBool,
-    /// The RDB file existed when the directory was last looked at.
-    has_dump: AtomicBool,
+    /// The result of [`DataDirectory::wants_dump`] when the directory was last looked at.
+    wants_dump: AtomicBool,
     pub(crate) status: Mutex<SaveStatus>,
 }
 
@@ -87,7 +94,7 @@ impl Saving {
                 ..SaveStatus::default()
             }),
             directory: OnceLock::new(),
-            has_dump: false.into(),
+            wants_dump: false.into(),
         }
     }
 }
@@ -103,16 +110,16 @@ impl Durability {
         saving.directory.get().is_some() && !saving.is_logged.load(SeqCst)
     }
 
-    /// Whether saves write the RDB file. With the log on they do so only if it exists, since a backup script may then rely on it.
+    /// Whether saves write the RDB file. With the log on they do so only where a backup script may rely on it.
     pub(crate) fn keeps_dump(&self) -> bool {
-        self.saves_dumps() || self.saving().has_dump.load(SeqCst)
+        self.saves_dumps() || self.saving().wants_dump.load(SeqCst)
     }
 
     /// Updates [`Durability::keeps_dump`] from the directory.
     pub(crate) fn look_for_dump(&self) {
         let saving = self.saving();
-        let has_dump = saving.directory.get().is_some_and(|it| it.has_dump());
-        saving.has_dump.store(has_dump, SeqCst);
+        let wants_dump = saving.directory.get().is_some_and(|it| it.wants_dump());
+        saving.wants_dump.store(wants_dump, SeqCst);
     }
 
     /// Whether the data depends on the RDB file that is saved at `save` points and at shutdown.

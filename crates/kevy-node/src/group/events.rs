@@ -88,7 +88,9 @@ impl Change {
             .zip(&self.after.members)
             .filter(|(_, is)| !is.is_embedded)
         {
-            if is_offered(was) != is_offered(is) {
+            // A successor stops being a ready replica, which is no failure.
+            let is_promoted = self.has_new_primary() && is.id == self.after.master().id;
+            if is_offered(was) != is_offered(is) && (is_offered(is) || !is_promoted) {
                 events.push((channel(is_offered(is)), instance(service, is, master)));
             }
             if was.is_up != is.is_up {

@@ -84,6 +84,7 @@ impl Shard {
         }
         self.stores.release();
         self.dispatch_events();
+        self.stores.release();
     }
 
     /// When [`Shard::continue_start`] is due.

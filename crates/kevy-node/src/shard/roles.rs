@@ -101,6 +101,9 @@ impl Shard {
         start: impl FnOnce(&mut Context<'_>, Arc<SharedStreams>) -> Option<Replication>,
     ) {
         let streams = Arc::clone(&self.shared.streams);
+        if let Some(directory) = self.durability.saving().directory.get() {
+            directory.note_replication();
+        }
         self.latch_all();
         self.with_stream(|replication, cx| {
             cx.log.collect(cx.env, cx.stores);

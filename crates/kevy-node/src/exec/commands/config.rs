@@ -84,6 +84,9 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
     if !shard.env.has_scopes() {
         all.replication.min_replicas_to_write = Some(shard.env.min_replicas() as u32);
     }
+    if let Some(directory) = shard.durability.saving().directory.get() {
+        all.server.dir = directory.absolute_path();
+    }
     let found = all.config_get(&patterns, kevy_engine::glob::matches);
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());

@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         NodeCommand {
             name: "populate",
             arity: -3,
-            flags: ADMIN,
+            flags: Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::STALE),
             group: "server",
             summary: "Creates many string keys.",
             syntax: "#count [prefix [#size]]",
