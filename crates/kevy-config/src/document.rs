@@ -85,7 +85,7 @@ Faults in the configuration are all reported at once, one line each, with the pl
 what is in force into the file; comments and order stay. Settings are UTF-8; comments may be in any encoding that extends ASCII.
 The names of `CONFIG GET` and `CONFIG SET` are Redis's where Redis has the setting.
 
-`CONFIG SET` also takes the [ignored directives](#redisconf) that Redis changes while it runs, and `CONFIG GET` gives their values back. They change nothing.
+`CONFIG SET` also takes the [ignored directives](#redisconf) that Redis changes while it runs, and `CONFIG GET` gives their values back. They change nothing. It shows the other ignored directives only when it is given their full names.
 `CONFIG REWRITE` saves them in a `redis.conf`, but not in a `kevy.toml`. A protection that kevy does not give, such as a password, is refused.
 
 ## redis.conf

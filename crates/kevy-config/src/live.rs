@@ -109,7 +109,9 @@ impl Settings {
         let constants = CONSTANTS.iter().chain(&UNSUPPORTED).filter(|constant| {
             asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
         });
-        let ignored = Ignored::in_config().filter(|(name, _)| wanted(name));
+        // Tools write back what a pattern has given them, except for the immutable settings that their version of Redis has.
+        let ignored = Ignored::in_config()
+            .filter(|(name, it)| asked_for(name) || it.live() == Live::Yes && wanted(name));
         rows.map(|(name, row)| (as_written(name), row.config_text(self, name)))
             .chain(ignored.map(|(name, it)| (as_written(name), self.ignored.get(it).into())))
             .chain(constants.map(|constant| (as_written(constant.name), constant.value.into())))
@@ -355,13 +357,14 @@ mod tests {
             names(&["hash-max-ziplist-v*", "hash-max-listpack-v*"]),
             ["hash-max-listpack-value", "hash-max-ziplist-value"]
         );
-        assert_eq!(names(&["nope"]), Vec::<String>::new());
+        assert_eq!(names(&["nope", "hash-see?"]), Vec::<String>::new());
+        assert_eq!(names(&["hash-seed"]), ["hash-seed"]);
         let constants = CONSTANTS.iter().filter(|constant| !constant.is_hidden);
         assert_eq!(
             names(&["*"]).len(),
             rows().flat_map(crate::Directive::names).count()
                 + UNSUPPORTED.len()
-                + Ignored::in_config().count()
+                + (Ignored::in_config().filter(|(_, it)| it.live() == Live::Yes)).count()
                 + constants.count()
                 + crate::credentials::NAMES.as_flattened().len()
         );
