@@ -139,7 +139,7 @@ static ROWS: LazyLock<Rows> = LazyLock::new(Rows::new);
 
 #[derive(Debug)]
 struct Rows {
-    by_name: HashMap<&'static str, usize, foldhash::fast::FixedState>,
+    by_name: HashMap<&'static [u8], usize, foldhash::fast::FixedState>,
     /// The top-level commands and their subcommands.
     all: Vec<Named>,
     /// The routing traits of each command in `all`.
@@ -211,7 +211,7 @@ impl Rows {
 
     fn add<H>(&mut self, row: &'static Spec<H>, handler: fn(&'static Spec<H>) -> Handler) {
         // The engine and the node may both define subcommands of one command, such as `MEMORY`. They are merged into one entry.
-        let known = self.by_name.get(row.name).copied();
+        let known = self.by_name.get(row.name.as_bytes()).copied();
         debug_assert!(
             known.is_none() || !row.subcommands.is_empty(),
             "two rows named {}",
@@ -219,7 +219,7 @@ impl Rows {
         );
         let index = known.unwrap_or(self.all.len());
         if known.is_none() {
-            self.by_name.insert(row.name, index);
+            self.by_name.insert(row.name.as_bytes(), index);
             self.all.push(Named {
                 full_name: row.name,
                 handler: handler(row),
@@ -317,7 +317,7 @@ impl CommandTable {
         let container = named
             .full_name
             .split_once('|')
-            .map(|(name, _)| &self.all()[self.rows.by_name[name]]);
+            .map(|(name, _)| &self.all()[self.rows.by_name[name.as_bytes()]]);
         container.unwrap_or(named).handler
     }
 
@@ -438,9 +438,9 @@ impl Handler {
     }
 }
 
-fn lower_case<'a>(name: &[u8], lower: &'a mut [u8; LONGEST_NAME]) -> Option<&'a str> {
+fn lower_case<'a>(name: &[u8], lower: &'a mut [u8; LONGEST_NAME]) -> Option<&'a [u8]> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    std::str::from_utf8(lower).ok()
+    Some(lower)
 }
