@@ -29,7 +29,7 @@ const IDLE: Duration = Duration::from_secs(25);
 const IDLE_GROWTH_MIB: u64 = 4;
 /// The size of the values that compress.
 const TEXT_BYTES: u64 = 20_000;
-/// How long a snapshot or a full sync may take.
+/// How long a snapshot, a full sync or a script on all keys may take.
 const PATIENCE: Duration = Duration::from_mins(5);
 
 /// The options of `--footprint`.
@@ -197,7 +197,8 @@ fn measure_compressed(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Err
     writer.noise = (0..writer.noise.len() / 8).flat_map(word).collect();
     writer.lengths = (TEXT_BYTES, TEXT_BYTES);
     writer.write(&server, 3 * mib * MIB)?;
-    Control::connect(server.addr)?.call(&["EVAL", CHANGE_ALL, "0", &writer.keys.to_string()])?;
+    let mut control = Control::connect_waiting(server.addr, PATIENCE)?;
+    control.call(&["EVAL", CHANGE_ALL, "0", &writer.keys.to_string()])?;
     peak(&server)
 }
 
@@ -207,7 +208,7 @@ fn measure_restart(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Error>
     let flags = format!("--dir {}", directory.path().display());
     let (server, mut writer) = (start(kevy, 4 * mib, shards, &flags)?, Writer::new(0));
     writer.write(&server, 2 * mib * MIB)?;
-    Control::connect(server.addr)?.call(&["SAVE"])?;
+    Control::connect_waiting(server.addr, PATIENCE)?.call(&["SAVE"])?;
     writer.write(&server, mib * MIB)?;
     drop(server);
     peak(&start(kevy, mib, shards, &flags)?)
