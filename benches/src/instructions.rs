@@ -18,11 +18,13 @@ use crate::workload::{Cell, KeySpace};
 use crate::{load, measure};
 
 /// Each `ECHO` makes callgrind write what it has counted since the last one.
-const CALLGRIND: [&str; 5] = [
+const CALLGRIND: [&str; 6] = [
     "valgrind",
     "--tool=callgrind",
     "--callgrind-out-file=counts",
     "--toggle-collect=kevy_node::shard::drive::Driver::turn",
+    // A latency histogram grows when a command is slower than ever before, which depends on the load of the machine.
+    "--toggle-collect=hdrhistogram::Histogram*::resize",
     "--dump-before=kevy_node::exec::commands::connection::echo",
 ];
 /// How many requests of a cell are counted, and how many go before them.
