@@ -27,6 +27,16 @@ pub fn database_below(text: &[u8], count: u32) -> Result<u32, ErrorReply> {
     }
 }
 
+/// Parses a count whose sign has a meaning of its own, so that it must have an absolute value.
+pub(crate) fn negatable(text: &[u8]) -> Result<i64, ErrorReply> {
+    match integer(text)? {
+        i64::MIN => Err(ErrorReply::text(
+            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        )),
+        count => Ok(count),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -56,6 +56,12 @@ const REDIS_7_0: &[Rule] = &[
             && has(case.args, "-9223372036854775808")
             && case.kevy_says("-ERR value is out of range")
     }),
+    // It takes such a count too.
+    (Known::State, |case| {
+        case.is(&["LREM"])
+            && has(case.args, "-9223372036854775808")
+            && case.kevy_says("-ERR value is out of range")
+    }),
     // It words two errors differently.
     (Known::Reply, |case| {
         let rest = case

@@ -1,7 +1,7 @@
 //! Argument parsing shared by the commands that pop or randomly pick elements.
 
 use super::is_option;
-use crate::number::{integer, parse_i64};
+use crate::number::{negatable, parse_i64};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The error for requesting more random elements than a reply can hold.
@@ -73,20 +73,10 @@ pub(super) fn pop_count(text: &[u8]) -> Result<usize, ErrorReply> {
     ))
 }
 
-/// Parses the count of a command like `SRANDMEMBER`. A negative count allows repeated elements.
-pub(super) fn draw_count(text: &[u8]) -> Result<i64, ErrorReply> {
-    match integer(text)? {
-        i64::MIN => Err(ErrorReply::text(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        )),
-        count => Ok(count),
-    }
-}
-
 /// Parses `count [option]` from argument 2, where `option` is `WITHVALUES` or `WITHSCORES`. Returns
 /// the count and whether the option is present.
 pub(super) fn draw_options(args: Args<'_>, option: &str) -> Result<(i64, bool), ErrorReply> {
-    let count = draw_count(args.at(2))?;
+    let count = negatable(args.at(2))?;
     let in_pairs = args.len() == 4 && is_option(args, 3, option);
     if args.len() > 3 && !in_pairs {
         return Err(ErrorReply::Syntax);

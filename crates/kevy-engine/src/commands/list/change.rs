@@ -3,7 +3,8 @@
 use super::{position_of, range_of};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
-use crate::number::integer;
+use crate::keyspace::ExpiryMode;
+use crate::number::{integer, negatable};
 use crate::value::{End, List};
 use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{Cost, Flags, Kind};
@@ -110,7 +111,9 @@ fn linsert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 fn lrem(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, element) = (args.at(1), args.at(3));
-    let count = integer(args.at(2))?;
+    // Redis 7.0 and earlier releases take the lowest count too, and log it.
+    let is_replayed = cx.keyspace.expiry_mode() == ExpiryMode::Ignore;
+    let count = if is_replayed { integer } else { negatable }(args.at(2))?;
     let from = if count < 0 { End::Right } else { End::Left };
     let most = match count.unsigned_abs() {
         0 => usize::MAX,

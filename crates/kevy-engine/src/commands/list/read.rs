@@ -4,7 +4,7 @@ use super::{position_of, range_of};
 use crate::commands::columns::in_group;
 use crate::commands::cost;
 use crate::commands::is_option;
-use crate::number::{integer, parse_i64};
+use crate::number::{integer, negatable, parse_i64};
 use crate::value::{End, List};
 use crate::{Command, Context};
 use alloc::vec::Vec;
@@ -160,15 +160,12 @@ impl<'a> Search<'a> {
     }
 
     fn set_rank(&mut self, value: &[u8]) -> Result<(), ErrorReply> {
-        let rank = integer(value)?;
+        let rank = negatable(value)?;
         if rank == 0 {
             return Err(ErrorReply::text(RANK_IS_ZERO));
         }
         self.from = if rank < 0 { End::Right } else { End::Left };
-        let rank = rank.checked_abs().ok_or(ErrorReply::text(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        ))?;
-        self.skipped = rank as u64 - 1;
+        self.skipped = rank.unsigned_abs() - 1;
         Ok(())
     }
 

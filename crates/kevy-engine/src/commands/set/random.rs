@@ -2,7 +2,8 @@
 
 use super::row;
 use crate::commands::cost;
-use crate::commands::picking::{TOO_MANY_DRAWS, draw_count, pop_count};
+use crate::commands::picking::{TOO_MANY_DRAWS, pop_count};
+use crate::number::negatable;
 use crate::value::{Set, emit_in_batches};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
@@ -114,7 +115,7 @@ fn one(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
 
 /// `SRANDMEMBER key count`: replies with up to `count` distinct members. A negative count allows repeats.
 fn many(cx: &mut Context<'_>, key: &[u8], count: &[u8]) -> Result<(), ErrorReply> {
-    let count = draw_count(count)?;
+    let count = negatable(count)?;
     let mut rng = fork(cx.keyspace.rng());
     let set = cx.keyspace.collection::<Set>(key, cx.now, cx.effects)?;
     let Some(set) = set.filter(|_| count != 0) else {
