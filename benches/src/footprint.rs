@@ -180,7 +180,7 @@ fn measure_shifts(server: &Running, mib: u64) -> Result<u64, Error> {
     peak(server)
 }
 
-/// Fills a cache with texts that fit only when they are compressed, and changes all of them in one script.
+/// Fills a cache with texts that fit only when they are compressed, and changes all of them in one script while a snapshot is taken.
 fn measure_compressed(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Error> {
     const CHANGE_ALL: &str =
         "for key = 0, ARGV[1] - 1 do redis.call('APPEND', 'key:' .. key, 'x') end";
@@ -198,8 +198,20 @@ fn measure_compressed(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Err
     writer.lengths = (TEXT_BYTES, TEXT_BYTES);
     writer.write(&server, 3 * mib * MIB)?;
     let mut control = Control::connect_waiting(server.addr, PATIENCE)?;
+    let began = Instant::now();
+    while began.elapsed() < PATIENCE && is_busy(&mut control)? {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    control.call(&["BGREWRITEAOF"])?;
     control.call(&["EVAL", CHANGE_ALL, "0", &writer.keys.to_string()])?;
     peak(&server)
+}
+
+/// Whether values wait to be compressed, or a snapshot is being taken.
+fn is_busy(control: &mut Control) -> Result<bool, Error> {
+    let info = control.info("everything")?;
+    let fields = ["compression_running", "aof_rewrite_in_progress"];
+    Ok((fields.iter()).any(|field| info.get(*field).is_some_and(|value| value == "1")))
 }
 
 /// Starts a cache on a snapshot and a log that together hold three times its `maxmemory`.

@@ -1,9 +1,11 @@
 //! Values that are compressed in memory: which ones are, and that nothing shows it.
 
+use crate::keyspace_snapshot::{exported, keys_of};
 use crate::runner::{NOW, empty, replay, run_args};
 use kevy_engine::compression::{Codec, Dictionary, Expander, Kind, Mode, Totals, Urgency};
 use kevy_engine::digest::Digest;
-use kevy_engine::keyspace::SnapshotProgress;
+use kevy_engine::keyspace::{DumpProgress, DumpReader, SnapshotProgress};
+use kevy_engine::rdb::file::{FileVersion, FileWriter};
 use kevy_engine::rdb::payload;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;
@@ -324,4 +326,42 @@ fn large_values_that_are_used_often_stay_plain_only_within_their_bytes() {
     assert!(store.keyspace.compression_backlog(Urgency::Memory) > 200);
     store.drain(Urgency::Memory);
     assert!((15..20).contains(&store.codec.values()));
+}
+
+#[test]
+fn values_that_change_ahead_of_a_snapshot_or_a_dump_wait_compressed() {
+    let mut store = Store::new();
+    (0..1000).for_each(|key| store.run(&format!("SETRANGE {key} 20000 x")));
+    store.run("SETRANGE 0 200000 x");
+    store.pass(60);
+    let (before, file) = (digest(&store.keyspace), exported(&store.keyspace));
+    let reader = DumpReader::new(FileVersion::Redis7_4, NOW.unix, 1_000_000);
+    store.keyspace.begin_snapshot();
+    store.keyspace.begin_dump(&reader);
+    (0..400).for_each(|key| store.run(&format!("APPEND {key} y")));
+    (400..800).for_each(|key| store.run(&format!("DEL {key}")));
+    assert!(store.keyspace.snapshot_backlog_bytes() > 16_000_000);
+
+    let (mut copy, mut progress) = (empty(), SnapshotProgress::Running);
+    while progress == SnapshotProgress::Running {
+        let mut effects = Effects::on();
+        progress = store.keyspace.advance_snapshot(10, &mut effects);
+        assert!(effects.encoded().bytes().len() < 500_000);
+        replay(&mut copy, &effects);
+    }
+    assert_eq!(
+        (progress, digest(&copy)),
+        (SnapshotProgress::Complete(1000), before)
+    );
+
+    let (mut writer, mut progress) = (
+        FileWriter::new(FileVersion::Redis7_4),
+        DumpProgress::Running,
+    );
+    while progress == DumpProgress::Running {
+        let records;
+        (records, progress) = store.keyspace.advance_dump(&reader);
+        records.iter().for_each(|it| writer.records(it, None));
+    }
+    assert_eq!(keys_of(&writer.finish()), keys_of(&file));
 }

@@ -184,7 +184,7 @@ fn change_databases(keyspace: &mut Keyspace, rng: &mut Rng, flushes: bool) {
 type Record = (u64, Vec<u8>, Option<UnixMillis>, String);
 
 /// The keys of a file, sorted.
-fn keys_of(file: &[u8]) -> Vec<Record> {
+pub(crate) fn keys_of(file: &[u8]) -> Vec<Record> {
     let (mut reader, mut database, mut keys) =
         (FileReader::new(EncodingLimits::default()), 0, Vec::new());
     reader.push(file);
@@ -214,7 +214,7 @@ fn keys_of(file: &[u8]) -> Vec<Record> {
     keys
 }
 
-fn exported(keyspace: &Keyspace) -> Vec<u8> {
+pub(crate) fn exported(keyspace: &Keyspace) -> Vec<u8> {
     let mut writer = FileWriter::new(FileVersion::Redis7_4);
     for database in keyspace.databases() {
         writer.numbered_database(database, 0, 0);

@@ -61,7 +61,8 @@ impl Keyspace {
     }
 
     /// The bytes buffered for keys that changed before the snapshot reached them.
-    /// [`Keyspace::advance_snapshot`] drains this buffer.
+    /// Compressed values count at their plain size.
+    /// [`Keyspace::advance_snapshot`] drains this buffer, and those values step by step.
     pub fn snapshot_backlog_bytes(&self) -> usize {
         let snapshots = self.others.iter().map(|(_, table)| &table.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();

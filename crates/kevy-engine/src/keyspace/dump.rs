@@ -9,6 +9,7 @@ mod listing;
 pub use listing::{Listing, Names};
 
 use super::frontier::Frontier;
+use super::old_values::OldValues;
 use super::tables::Table;
 use super::{AccessReader, Entry, Keyspace, TableId};
 use crate::rdb::file::{FileVersion, Records};
@@ -109,6 +110,7 @@ struct Backlog {
     records: Vec<Records>,
     bytes: usize,
     largest_bytes: usize,
+    old_values: OldValues,
     /// Set if the dump is a [listing](listing), which then has no records.
     lister: Option<Box<listing::Lister>>,
 }
@@ -143,6 +145,7 @@ impl Keyspace {
             records: Vec::new(),
             bytes: 0,
             largest_bytes: 0,
+            old_values: OldValues::default(),
             lister: None,
         }
     }
@@ -225,7 +228,7 @@ impl Keyspace {
         if let Some(entry) = self.table.get_mut(place) {
             for (walk, backlog) in walks_of(&mut self.dumps, id) {
                 if walk.frontier.skip(hash, entry.key()) {
-                    walk.write(entry, backlog);
+                    walk.save(entry, backlog);
                 }
             }
         }
@@ -238,7 +241,7 @@ impl Keyspace {
         let id = self.table_id();
         for (walk, backlog) in walks_of(&mut self.dumps, id) {
             if walk.frontier.remove(hash, entry.key()) {
-                walk.write(entry, backlog);
+                walk.save(entry, backlog);
             }
         }
         self.forget_abandoned_dumps();
@@ -307,7 +310,11 @@ impl Dump {
         if !walk.large.is_empty() {
             return walk.advance_large(keyspace, &mut self.backlog);
         }
-        if walk.step(keyspace, &mut self.backlog) && walk.large.is_empty() {
+        if !self.backlog.old_values.is_empty() {
+            for (database, entry) in self.backlog.old_values.take_step() {
+                self.backlog.write(database, &entry);
+            }
+        } else if walk.step(keyspace, &mut self.backlog) && walk.large.is_empty() {
             self.walks.pop();
         }
         let progress = match self.walks[..] {
@@ -320,13 +327,21 @@ impl Dump {
     fn is_abandoned(&self) -> bool {
         let backlog = &self.backlog;
         self.reader.strong_count() == 0
-            || backlog.bytes - backlog.largest_bytes > backlog.terms.backlog_bytes
+            || backlog.bytes - backlog.largest_bytes + backlog.old_values.stored_bytes()
+                > backlog.terms.backlog_bytes
     }
 }
 
 impl Walk {
     fn is_in(&self, id: TableId) -> bool {
         self.table == Location::Live(id)
+    }
+
+    /// Saves an entry that is about to change.
+    fn save(&mut self, entry: &mut Entry, backlog: &mut Backlog) {
+        if backlog.lister.is_some() || !backlog.old_values.keep(self.database, entry) {
+            self.write(entry, backlog);
+        }
     }
 
     /// Encodes an entry, or queues it for incremental encoding if it is large.

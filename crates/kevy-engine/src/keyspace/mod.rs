@@ -42,6 +42,7 @@ mod key_access;
 mod lending;
 mod lfu;
 mod object;
+mod old_values;
 mod part_expiry;
 mod policy;
 mod prefetch;

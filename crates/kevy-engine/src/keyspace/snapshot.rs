@@ -7,6 +7,7 @@
 //! different keys may be interleaved.
 
 use super::frontier::Frontier;
+use super::old_values::OldValues;
 use super::transfer::PIECE_FACTOR;
 use super::{AccessReader, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
@@ -38,6 +39,7 @@ pub(super) struct Snapshot {
     removed: Vec<(Entry, Rest, usize)>,
     /// The sum of those sizes.
     removed_bytes: usize,
+    old_values: OldValues,
     /// Output that `advance_snapshot` has not returned yet.
     effects: Effects,
     entries: u64,
@@ -97,6 +99,7 @@ impl Keyspace {
             unfinished: BTreeMap::new(),
             removed: Vec::new(),
             removed_bytes: 0,
+            old_values: OldValues::default(),
             effects,
             entries: 0,
             extras,
@@ -128,7 +131,7 @@ impl Keyspace {
         let Some(mut snapshot) = self.snapshot.take() else {
             return SnapshotProgress::Gone;
         };
-        if !snapshot.has_unfinished() {
+        if !snapshot.has_unfinished() && snapshot.old_values.is_empty() {
             self.walk(&mut snapshot, count);
         }
         let mut left_bytes = count
@@ -144,7 +147,10 @@ impl Keyspace {
         }
         effects.set_database(snapshot.effects.database());
         core::mem::swap(&mut snapshot.effects, effects);
-        if snapshot.frontier.is_at_end() && !snapshot.has_unfinished() {
+        if snapshot.frontier.is_at_end()
+            && !snapshot.has_unfinished()
+            && snapshot.old_values.is_empty()
+        {
             return SnapshotProgress::Complete(snapshot.entries);
         }
         self.snapshot = Some(snapshot);
@@ -273,15 +279,19 @@ impl Snapshot {
     }
 
     pub(super) fn backlog_bytes(&self) -> usize {
-        self.effects.encoded().bytes().len()
+        self.effects.encoded().bytes().len() + self.old_values.plain_bytes()
     }
 
     pub(super) fn removed_bytes(&self) -> usize {
         self.removed_bytes
     }
 
-    /// Moves the snapshot's buffered output to `effects`.
+    /// Moves the snapshot's buffered output to `effects`, with some of the compressed old values.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
+        for (_, entry) in self.old_values.take_step() {
+            write_whole(&entry, self.extras, &mut self.effects);
+            self.entries += 1;
+        }
         effects.append(&mut self.effects);
     }
 
@@ -289,7 +299,13 @@ impl Snapshot {
     /// snapshot began. A large value is only started.
     #[cold]
     fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
-        if self.frontier.skip(hash, entry.key()) && !self.write_small(entry) {
+        if self.frontier.skip(hash, entry.key()) {
+            self.save(entry);
+        }
+    }
+
+    fn save(&mut self, entry: &mut Entry) {
+        if !self.old_values.keep(self.effects.database(), entry) && !self.write_small(entry) {
             self.begin_large(entry);
         }
     }
@@ -298,8 +314,8 @@ impl Snapshot {
     /// added again.
     #[cold]
     pub(super) fn write_removed(&mut self, hash: u64, entry: &mut Entry) {
-        if self.frontier.remove(hash, entry.key()) && !self.write_small(entry) {
-            self.begin_large(entry);
+        if self.frontier.remove(hash, entry.key()) {
+            self.save(entry);
         }
     }
 
