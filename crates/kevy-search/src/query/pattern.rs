@@ -7,6 +7,8 @@ use crate::meter::Meter;
 /// Lower case has the sigma `ς` for the end of a word, and `σ` for other places. In UTF-8 they differ only in their second byte.
 const SIGMA_START: u8 = 0xcf;
 const SIGMA_ENDS: std::ops::RangeInclusive<u8> = 0x82..=0x83;
+/// The lower case of `İ`. No other letter becomes two characters.
+const DOTTED_I: &[u8] = "i\u{307}".as_bytes();
 /// Matching one term charges the meter each time that it has compared this many bytes.
 const METERED_BYTES: usize = 1 << 16;
 const BYTES_PER_STEP: usize = 16;
@@ -17,6 +19,8 @@ enum Piece {
     /// The second byte of a sigma, which matches that of either one.
     SigmaEnd(u8),
     OneCharacter,
+    /// One character of a term as it was before it was put in lower case.
+    OneFoldedCharacter,
     Anything,
 }
 
@@ -54,6 +58,7 @@ impl Pattern {
         while let Some(byte) = bytes.next() {
             pieces.push(match byte {
                 b'*' => Piece::Anything,
+                b'?' if is_folded => Piece::OneFoldedCharacter,
                 b'?' => Piece::OneCharacter,
                 b'\\' => Piece::Byte(bytes.next().unwrap_or(byte)),
                 _ => Piece::Byte(byte),
@@ -81,7 +86,10 @@ impl Pattern {
         check("Length of a pattern", rest.len(), MAX_PATTERN_BYTES)?;
         let last = rest.iter().rev().map_while(|piece| match piece {
             Piece::Byte(byte) => Some(*byte),
-            Piece::SigmaEnd(_) | Piece::OneCharacter | Piece::Anything => None,
+            Piece::SigmaEnd(_)
+            | Piece::OneCharacter
+            | Piece::OneFoldedCharacter
+            | Piece::Anything => None,
         });
         let mut suffix: Vec<_> = last.collect();
         suffix.reverse();
@@ -119,7 +127,14 @@ impl Pattern {
             (pieces, text) = match (pieces, text) {
                 ([], []) | ([Piece::Anything], _) => return Ok(true),
                 ([Piece::Anything, rest @ ..], _) => *retry.insert((rest, text)),
-                ([Piece::OneCharacter, rest @ ..], [_, ..]) => (rest, skip_character(text)),
+                ([Piece::OneFoldedCharacter, rest @ ..], _)
+                    if let Some(after) = text.strip_prefix(DOTTED_I) =>
+                {
+                    (rest, after)
+                }
+                ([Piece::OneCharacter | Piece::OneFoldedCharacter, rest @ ..], [_, ..]) => {
+                    (rest, skip_character(text))
+                }
                 ([Piece::Byte(wanted), rest @ ..], [byte, after @ ..]) if byte == wanted => {
                     (rest, after)
                 }
@@ -139,7 +154,7 @@ impl Pattern {
     pub(super) fn to_text(&self) -> Vec<u8> {
         let rest = self.rest.iter().map(|piece| match piece {
             Piece::Byte(byte) | Piece::SigmaEnd(byte) => *byte,
-            Piece::OneCharacter => b'?',
+            Piece::OneCharacter | Piece::OneFoldedCharacter => b'?',
             Piece::Anything => b'*',
         });
         self.prefix.iter().copied().chain(rest).collect()
@@ -191,6 +206,17 @@ mod tests {
                     "{part}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_question_mark_stands_for_any_one_letter_in_capitals() {
+        let [one, two] =
+            [b"?a?".as_slice(), b"??a?"].map(|text| Pattern::parse(text, true).unwrap());
+        for letter in ('\0'..=char::MAX).filter(|letter| letter.is_uppercase()) {
+            let word = format!("{letter}A{letter}");
+            let matches = [&one, &two].map(|it| try_match(it, &fold(word.as_bytes()), false));
+            assert_eq!(matches, [Ok(true), Ok(false)], "{word}");
         }
     }
 
