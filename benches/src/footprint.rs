@@ -132,6 +132,7 @@ fn measure(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Row, Error> {
     writer.write(&replica, mib * MIB * 6 / 5)?;
     writer.write(&primary, mib * MIB * 3)?;
     let churn_mib = peak(&primary)?;
+    change_all_during_snapshot(&primary, &writer)?;
 
     let mut control = Control::connect(primary.addr)?;
     control.call(&["BGREWRITEAOF"])?;
@@ -180,23 +181,23 @@ fn measure_shifts(server: &Running, mib: u64) -> Result<u64, Error> {
     peak(server)
 }
 
-/// Fills a cache with texts that fit only when they are compressed, and changes all of them in one script while a snapshot is taken.
+/// Fills a cache with texts that fit only when they are compressed, and changes all of them during a snapshot.
 fn measure_compressed(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Error> {
-    const CHANGE_ALL: &str =
-        "for key = 0, ARGV[1] - 1 do redis.call('APPEND', 'key:' .. key, 'x') end";
     let (server, mut writer) = (
-        start(
-            kevy,
-            mib,
-            shards,
-            "--value-compression yes --busy-reply-threshold 600000",
-        )?,
+        start(kevy, mib, shards, "--value-compression yes")?,
         Writer::new(0),
     );
     let word = |at: usize| format!("word{} ", writer.noise[at] % 8).into_bytes();
     writer.noise = (0..writer.noise.len() / 8).flat_map(word).collect();
     writer.lengths = (TEXT_BYTES, TEXT_BYTES);
     writer.write(&server, 3 * mib * MIB)?;
+    change_all_during_snapshot(&server, &writer)
+}
+
+/// Changes all values in one script while a snapshot is taken, and returns the peak.
+fn change_all_during_snapshot(server: &Running, writer: &Writer) -> Result<u64, Error> {
+    const CHANGE_ALL: &str = "for key = 0, ARGV[1] - 1 do
+        if redis.call('EXISTS', 'key:' .. key) == 1 then redis.call('SETRANGE', 'key:' .. key, 0, 'x') end end";
     let mut control = Control::connect_waiting(server.addr, PATIENCE)?;
     let began = Instant::now();
     while began.elapsed() < PATIENCE && is_busy(&mut control)? {
@@ -204,7 +205,7 @@ fn measure_compressed(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<u64, Err
     }
     control.call(&["BGREWRITEAOF"])?;
     control.call(&["EVAL", CHANGE_ALL, "0", &writer.keys.to_string()])?;
-    peak(&server)
+    peak(server)
 }
 
 /// Whether values wait to be compressed, or a snapshot is being taken.
@@ -251,7 +252,7 @@ fn peak(server: &Running) -> Result<u64, Error> {
 /// Starts a cache that routes work as if each shard had a core.
 fn start(kevy: &KevyArgs, mib: u64, shards: u16, more: &str) -> Result<Running, Error> {
     let flags = format!(
-        "--port {{port}} --threads {shards} --assumed-cores {shards} --maxmemory {mib}mb --maxmemory-policy allkeys-lru {more}"
+        "--port {{port}} --threads {shards} --assumed-cores {shards} --maxmemory {mib}mb --maxmemory-policy allkeys-lru --busy-reply-threshold 600000 {more}"
     );
     let words = [kevy.path.display().to_string()].into_iter();
     let target = Target {

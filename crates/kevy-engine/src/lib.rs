@@ -42,6 +42,7 @@ pub mod redis_aof;
 pub mod search;
 mod segmented;
 mod sorted_map;
+pub mod spill;
 pub mod types;
 pub mod value;
 mod varint;

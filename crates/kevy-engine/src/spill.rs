@@ -1,38 +1,54 @@
 //! Records in a temporary file, which is only appended to.
 
-use std::fmt::Debug;
-use std::io;
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt::Debug;
+use core::panic::{RefUnwindSafe, UnwindSafe};
 
 /// Records are written to the file once they take this much memory.
 const BUFFER_BYTES: usize = 32 << 10;
 const WORD_BYTES: usize = size_of::<u64>();
 
 /// A temporary file with blocking access, which disappears when it is dropped.
-pub trait SpillFile: Debug + Send {
+pub trait SpillFile: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Writes all of `bytes`.
     ///
     /// # Errors
     /// If the file cannot be created or written.
-    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), String>;
 
     /// Fills `bytes`.
     ///
     /// # Errors
     /// If the file cannot be read.
-    fn read_at(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
+    fn read_at(&mut self, offset: u64, bytes: &mut [u8]) -> Result<(), String>;
 }
+
+/// A place for temporary files.
+pub trait SpillDirectory: Debug + Send + Sync + RefUnwindSafe {
+    /// An empty file.
+    fn create(&self) -> Box<dyn SpillFile>;
+}
+
+/// A shared [`SpillDirectory`].
+pub type SpillFiles = Arc<dyn SpillDirectory>;
 
 /// The start of a record: two numbers for the caller, and the length of the bytes that follow.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
-    pub(super) words: [u64; 2],
+pub struct Header {
+    /// The numbers that the record was appended with.
+    pub words: [u64; 2],
     length: u64,
 }
 
 const HEADER_BYTES: usize = 3 * WORD_BYTES;
 
+/// The records of one file. If the file cannot be written, they stay in memory.
 #[derive(Debug)]
-pub(super) struct Records {
+pub struct Records {
     file: Box<dyn SpillFile>,
     written_bytes: u64,
     /// The records that follow those in the file.
@@ -42,7 +58,8 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub(super) fn new(file: Box<dyn SpillFile>) -> Self {
+    /// Uses an empty file.
+    pub fn new(file: Box<dyn SpillFile>) -> Self {
         Self {
             file,
             written_bytes: 0,
@@ -52,25 +69,28 @@ impl Records {
     }
 
     /// The offset of the next record.
-    pub(super) fn end(&self) -> u64 {
+    pub fn end(&self) -> u64 {
         self.written_bytes + self.buffer.len() as u64
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    /// Whether new records stay in memory.
+    pub fn has_failed(&self) -> bool {
         self.has_failed
     }
 
-    pub(super) fn append(&mut self, [first, second]: [u64; 2], bytes: &[u8]) {
+    /// Adds a record, with two numbers of the caller's.
+    pub fn append(&mut self, [first, second]: [u64; 2], bytes: &[u8]) {
         let header = [first, second, bytes.len() as u64].map(u64::to_le_bytes);
         self.buffer.extend_from_slice(header.as_flattened());
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() < BUFFER_BYTES || self.has_failed {
             return;
         }
-        if let Err(error) = self.file.write_at(self.written_bytes, &self.buffer) {
-            tracing::warn!(
-                "Loading may exceed maxmemory, because a temporary file in the data directory cannot be written: {error}"
-            );
+        if self
+            .file
+            .write_at(self.written_bytes, &self.buffer)
+            .is_err()
+        {
             self.has_failed = true;
         } else {
             self.written_bytes = self.end();
@@ -79,7 +99,11 @@ impl Records {
         }
     }
 
-    pub(super) fn header(&mut self, offset: u64) -> Result<Header, String> {
+    /// Reads the start of the record at `offset`.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn header(&mut self, offset: u64) -> Result<Header, String> {
         let mut words = [[0; WORD_BYTES]; 3];
         self.read(offset, words.as_flattened_mut())?;
         let [first, second, length] = words.map(u64::from_le_bytes);
@@ -88,12 +112,10 @@ impl Records {
     }
 
     /// Reads the bytes of the record at `offset`. Returns the offset of the next record.
-    pub(super) fn body(
-        &mut self,
-        offset: u64,
-        header: Header,
-        out: &mut Vec<u8>,
-    ) -> Result<u64, String> {
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn body(&mut self, offset: u64, header: Header, out: &mut Vec<u8>) -> Result<u64, String> {
         out.resize(header.length as usize, 0);
         self.read(offset + HEADER_BYTES as u64, out)?;
         Ok(offset + HEADER_BYTES as u64 + header.length)
@@ -107,5 +129,45 @@ impl Records {
         };
         out.copy_from_slice(&self.buffer[at as usize..][..out.len()]);
         Ok(())
+    }
+}
+
+/// Batches of bytes that wait in a temporary file, first in, first out.
+#[derive(Debug)]
+pub struct SpillQueue {
+    records: Records,
+    next: u64,
+}
+
+impl SpillQueue {
+    /// An empty queue.
+    pub fn new(file: Box<dyn SpillFile>) -> Self {
+        Self {
+            records: Records::new(file),
+            next: 0,
+        }
+    }
+
+    /// Adds a batch, with two numbers of the caller's.
+    pub fn push(&mut self, words: [u64; 2], bytes: &[u8]) {
+        self.records.append(words, bytes);
+    }
+
+    /// The size of the batches that wait.
+    pub fn bytes(&self) -> u64 {
+        self.records.end() - self.next
+    }
+
+    /// Takes the oldest batch.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn pop(&mut self) -> Result<Option<([u64; 2], Vec<u8>)>, String> {
+        if self.bytes() == 0 {
+            return Ok(None);
+        }
+        let (header, mut bytes) = (self.records.header(self.next)?, Vec::new());
+        self.next = self.records.body(self.next, header, &mut bytes)?;
+        Ok(Some((header.words, bytes)))
     }
 }

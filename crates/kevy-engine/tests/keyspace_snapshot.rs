@@ -2,7 +2,7 @@
 //! replaying the later effects yields the current state. RDB dumps must hold their starting state
 //! too.
 
-use crate::runner::{NOW, divide, empty, replay, run_args};
+use crate::runner::{CountedFiles, NOW, divide, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry, RenameByName, SnapshotProgress};
 use kevy_engine::rdb::Encoded;
@@ -99,7 +99,8 @@ fn a_snapshot_plus_later_logged_writes_gives_the_current_state() {
             divide(&mut keyspace, &PREFIXES);
         }
         if seed % 5 == 0 {
-            keyspace.set_large_value_bytes(16);
+            keyspace.set_large_value_bytes([16, 1][seed as usize % 3 / 2]);
+            CountedFiles::of(&mut keyspace);
         }
         for _ in 0..rng.below(400) {
             change(&mut keyspace, &mut Effects::off(), databases, &mut rng);
@@ -231,6 +232,7 @@ fn concurrent_rdb_dumps_each_hold_the_keys_as_of_their_start_despite_snapshots_a
         let (mut rng, mut keyspace) = (Rng::from_seed(seed), Keyspace::new(seed));
         keyspace.set_database_count(3);
         keyspace.set_large_value_bytes(1 + rng.below(40) as usize);
+        CountedFiles::of(&mut keyspace);
         if seed >= 60 {
             divide(&mut keyspace, &PREFIXES);
         }

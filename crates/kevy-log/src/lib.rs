@@ -85,7 +85,7 @@ pub use rollback::check_rollback;
 pub use scrub::{Scrub, ScrubEvent};
 pub use small_file::{SmallFile, SmallFileEvent, rewrite_slots};
 pub use snapshot::SnapshotWriter;
-pub use spill::{Spill, SpillFile, SpillQueue, keys_of};
+pub use spill::{Spill, keys_of};
 pub use streamed::{SnapshotFrames, SnapshotReader};
 pub(crate) use texts::read_layout;
 pub use writer::long_frames::LongFrame;

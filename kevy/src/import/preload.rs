@@ -1,10 +1,11 @@
 //! Carries the keys that a server without a log has read at its start into its shards.
 
 use super::placing::drain;
-use crate::spill_file::spill_file_in;
+use crate::spill_file::TemporaryFiles;
 use kevy_config::Settings;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Policy;
+use kevy_engine::spill::SpillDirectory;
 use kevy_log::Spill;
 use kevy_node::Prepared;
 use kevy_proto::resp::RequestBuffer;
@@ -26,7 +27,7 @@ pub(super) fn limit_for_loading(settings: &Settings) -> Option<usize> {
 
 /// A spill in `directory` for the keys that do not fit into `limit_bytes`, beside the allocator's overhead.
 pub(super) fn spill_above(limit_bytes: usize, directory: &Path) -> Spill {
-    let mut spill = Spill::new(spill_file_in(directory), CHAINS);
+    let mut spill = Spill::new(TemporaryFiles(directory.into()).create(), CHAINS);
     spill.set_ceiling(limit_bytes / 8 * 7);
     spill
 }

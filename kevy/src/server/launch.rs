@@ -16,12 +16,13 @@ use crate::glommio_host::workers::Workers;
 use crate::glommio_host::{GlommioHost, HostParts};
 use crate::memory::{BackgroundReclaimer, is_short};
 use crate::metrics::Board;
-use crate::spill_file::spill_file_in;
+use crate::spill_file::TemporaryFiles;
 use crate::startup::cores::Plan;
 use crate::startup::ports::ListenersByShard;
 use crate::startup::server_directory::ServerDirectory;
 use crate::startup::{StartError, signals};
 use kevy_config::Settings;
+use kevy_engine::spill::SpillFiles;
 use kevy_node::host::{Clock, Entropy, Reclaimer};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::{
@@ -161,7 +162,8 @@ impl ShardLaunch {
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_container_bytes(self.container_bytes);
-        shard.set_spill_files(|| spill_file_in(&settings.server.dir));
+        let files: SpillFiles = Arc::new(TemporaryFiles((&settings.server.dir).into()));
+        shard.set_spill_files(&files);
         shard.set_data_directory(self.directory);
         if let Some(archive) = self.archive {
             shard.set_archive(archive);

@@ -2,7 +2,6 @@
 
 use super::columns::in_group;
 use super::is_option;
-use crate::keyspace::ExpiryMode;
 use crate::number::integer;
 use crate::rdb::payload;
 use crate::{Command, Context, Effects, EventClasses};
@@ -76,7 +75,7 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if ttl_ms < 0 {
         return Err(ErrorReply::text("ERR Invalid TTL value, must be >= 0"));
     }
-    let is_replayed = cx.keyspace.expiry_mode() == ExpiryMode::Ignore;
+    let is_replayed = cx.keyspace.is_replaying();
     let (value, logged) =
         payload::restore(args.at(3), &cx.keyspace.encoding_limits(), is_replayed)?;
     #[cfg(any(feature = "bloom", feature = "json"))]

@@ -3,7 +3,7 @@
 //! An expiry is always stored and logged as an absolute Unix time in milliseconds.
 
 use super::columns::in_group;
-use crate::keyspace::{ExpiryMode, HIDDEN_AT, KeyAccess};
+use crate::keyspace::{HIDDEN_AT, KeyAccess};
 use crate::number::integer;
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
@@ -174,7 +174,7 @@ fn expire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Erro
     let key = args.at(1);
     // During replay or replication, store a deadline even if it has passed. The key's `DEL` follows
     // in the log.
-    let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
+    let passed = deadline <= cx.now.unix && !cx.keyspace.is_replaying();
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     let changes = condition.allows(&access, deadline);
     if changes && passed {

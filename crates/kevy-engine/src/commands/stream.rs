@@ -16,18 +16,11 @@ pub(super) mod write;
 pub(crate) use wait::{awaited_group, group_has_news, stream_blocks};
 pub use wait::{claims_idle_entries, has_idle_entries};
 
-use crate::keyspace::ExpiryMode;
 use crate::value::stream::{Element, Entries, Entry, Group, Pending, Progress, StreamId};
 use crate::{Context, Effects, EventClasses, Keyspace};
 use alloc::format;
 use alloc::vec::Vec;
 use kevy_proto::resp::{Encoder, ErrorReply};
-
-/// Whether the request is replayed from a log or a primary. A replay may pass through states that clients are not
-/// allowed to create.
-fn is_replayed(keyspace: &Keyspace) -> bool {
-    keyspace.expiry_mode() == ExpiryMode::Ignore
-}
 
 /// Replies an id.
 fn reply_id(reply: &mut Encoder<'_>, id: StreamId) {

@@ -56,7 +56,7 @@ impl Keyspace {
     #[cfg(any(feature = "bloom", feature = "json"))]
     #[inline]
     pub(crate) fn memory_limit_bytes(&self) -> usize {
-        if self.expiry_mode == super::ExpiryMode::Ignore {
+        if self.is_replaying() {
             usize::MAX
         } else {
             self.memory_limit_bytes

@@ -103,7 +103,7 @@ impl Keyspace {
         let derives = self.may_derive(bytes) && (!self.deriving.is_for_redis || is_portable());
         // `read_bytes` estimates how much a restart must read to rerun the logged commands. A command that is being
         // replayed counts too: a replica logs it, and after recovery it is still in the log.
-        let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
+        let is_replayed = self.is_replaying() && self.is_worth_deriving(bytes);
         if derives || is_replayed {
             self.deriving.read_bytes += self.bytes_read_by(from).max(bytes) as u64;
         }

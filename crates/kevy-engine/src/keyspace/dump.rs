@@ -10,6 +10,7 @@ pub use listing::{Listing, Names};
 
 use super::frontier::Frontier;
 use super::old_values::OldValues;
+use super::overflow::Overflow;
 use super::tables::Table;
 use super::{AccessReader, Entry, Keyspace, TableId};
 use crate::rdb::file::{FileVersion, Records};
@@ -61,6 +62,7 @@ pub enum DumpProgress {
     /// All records have been returned.
     Complete,
     /// The dump was cancelled because its buffer overflowed: writes made it save old values faster than the caller consumed them.
+    /// A temporary file that cannot be read has the same result.
     Outrun,
 }
 
@@ -111,6 +113,7 @@ struct Backlog {
     bytes: usize,
     largest_bytes: usize,
     old_values: OldValues,
+    overflow: Overflow,
     /// Set if the dump is a [listing](listing), which then has no records.
     lister: Option<Box<listing::Lister>>,
 }
@@ -146,6 +149,7 @@ impl Keyspace {
             bytes: 0,
             largest_bytes: 0,
             old_values: OldValues::default(),
+            overflow: self.empty_overflow(),
             lister: None,
         }
     }
@@ -310,6 +314,15 @@ impl Dump {
         if !walk.large.is_empty() {
             return walk.advance_large(keyspace, &mut self.backlog);
         }
+        match self.backlog.overflow.pop() {
+            Ok(Some(([database, _], bytes))) => {
+                let mut records = Records::new(database as u32);
+                *records.bytes_mut() = bytes;
+                return (alloc::vec![records], DumpProgress::Running);
+            }
+            Ok(None) => {}
+            Err(_) => return (Vec::new(), DumpProgress::Outrun),
+        }
         if !self.backlog.old_values.is_empty() {
             for (database, entry) in self.backlog.old_values.take_step() {
                 self.backlog.write(database, &entry);
@@ -326,8 +339,9 @@ impl Dump {
 
     fn is_abandoned(&self) -> bool {
         let backlog = &self.backlog;
+        let waiting_bytes = backlog.old_values.stored_bytes() + backlog.overflow.bytes();
         self.reader.strong_count() == 0
-            || backlog.bytes - backlog.largest_bytes + backlog.old_values.stored_bytes()
+            || (backlog.bytes + waiting_bytes).saturating_sub(backlog.largest_bytes)
                 > backlog.terms.backlog_bytes
     }
 }
@@ -341,6 +355,12 @@ impl Walk {
     fn save(&mut self, entry: &mut Entry, backlog: &mut Backlog) {
         if backlog.lister.is_some() || !backlog.old_values.keep(self.database, entry) {
             self.write(entry, backlog);
+        }
+        if let Some(queue) = backlog.overflow.queue_for(backlog.bytes) {
+            for mut records in backlog.records.drain(..) {
+                queue.push([records.database().into(), 0], records.bytes_mut());
+            }
+            backlog.bytes = 0;
         }
     }
 

@@ -238,6 +238,11 @@ impl Keyspace {
         self.expiry_mode
     }
 
+    /// Whether the running request comes from a log or a primary. A replay may pass through states that clients may not create.
+    pub fn is_replaying(&self) -> bool {
+        self.expiry_mode == ExpiryMode::Ignore
+    }
+
     fn expires_actively(&self) -> bool {
         self.active_expire && self.expiry_mode == ExpiryMode::Remove
     }

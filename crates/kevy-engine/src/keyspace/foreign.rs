@@ -1,7 +1,7 @@
 //! Foreign keys: keys that another node owns and replicates to this one. This keyspace must not
 //! expire, evict or flush them by itself.
 
-use super::{ExpiryMode, Keyspace, TableId};
+use super::{Keyspace, TableId};
 use crate::Effects;
 use crate::segmented::spread_ranges;
 use alloc::vec::Vec;
@@ -115,7 +115,7 @@ impl Keyspace {
     /// Whether flushes and `SWAPDB` must skip the keys that other nodes own. During log replay they
     /// apply to all keys, as logged.
     fn spares_foreign(&self) -> bool {
-        !self.foreign.prefixes.is_empty() && self.expiry_mode != ExpiryMode::Ignore
+        !self.foreign.prefixes.is_empty() && !self.is_replaying()
     }
 
     /// Removes all keys except those that other nodes own, and logs the flush.

@@ -43,6 +43,7 @@ mod lending;
 mod lfu;
 mod object;
 mod old_values;
+mod overflow;
 mod part_expiry;
 mod policy;
 mod prefetch;
@@ -174,6 +175,7 @@ pub struct Keyspace {
     capture: Option<Box<capture::Capture>>,
     dumps: Vec<dump::Dump>,
     flushed: dump::Flushed,
+    spill_files: Option<crate::spill::SpillFiles>,
     bin: garbage::Bin,
     rename_by_name: RenameByName,
     deriving: derived::Deriving,
@@ -229,6 +231,7 @@ impl Keyspace {
             snapshot: None,
             capture: None,
             dumps: Vec::new(),
+            spill_files: None,
             flushed: dump::Flushed::default(),
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),

@@ -8,6 +8,7 @@
 
 use super::frontier::Frontier;
 use super::old_values::OldValues;
+use super::overflow::Overflow;
 use super::transfer::PIECE_FACTOR;
 use super::{AccessReader, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
@@ -17,6 +18,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
+use kevy_proto::log::Requests;
 
 /// A snapshot step has a budget counted in keys. Writing one chunk of a large value costs as much as this many keys.
 const ENTRIES_PER_PIECE: usize = 64;
@@ -40,12 +42,13 @@ pub(super) struct Snapshot {
     /// The sum of those sizes.
     removed_bytes: usize,
     old_values: OldValues,
-    /// Output that `advance_snapshot` has not returned yet.
+    /// Output that `advance_snapshot` has not returned yet. That in `overflow` comes first.
     effects: Effects,
+    overflow: Overflow,
     entries: u64,
     extras: Extras,
     large_value_bytes: usize,
-    /// A large value was replaced while it was being written, so the snapshot is incomplete.
+    /// The snapshot is incomplete: a large value was replaced while it was being written, or the overflow cannot be read.
     is_broken: bool,
 }
 
@@ -101,6 +104,7 @@ impl Keyspace {
             removed_bytes: 0,
             old_values: OldValues::default(),
             effects,
+            overflow: self.empty_overflow(),
             entries: 0,
             extras,
             large_value_bytes: self.large_value_bytes,
@@ -131,6 +135,11 @@ impl Keyspace {
         let Some(mut snapshot) = self.snapshot.take() else {
             return SnapshotProgress::Gone;
         };
+        if !snapshot.overflow.is_empty() && !snapshot.is_broken {
+            // `hand_out` returns the overflow, a batch at a time.
+            self.snapshot = Some(snapshot);
+            return SnapshotProgress::Running;
+        }
         if !snapshot.has_unfinished() && snapshot.old_values.is_empty() {
             self.walk(&mut snapshot, count);
         }
@@ -279,7 +288,7 @@ impl Snapshot {
     }
 
     pub(super) fn backlog_bytes(&self) -> usize {
-        self.effects.encoded().bytes().len() + self.old_values.plain_bytes()
+        self.effects.encoded().bytes().len() + self.overflow.bytes() + self.old_values.plain_bytes()
     }
 
     pub(super) fn removed_bytes(&self) -> usize {
@@ -288,6 +297,14 @@ impl Snapshot {
 
     /// Moves the snapshot's buffered output to `effects`, with some of the compressed old values.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
+        match self.overflow.pop() {
+            Ok(Some(([count, _], bytes))) => {
+                return Requests::encoded(count, &bytes)
+                    .for_each(|effect| effects.emit_again(effect));
+            }
+            Ok(None) => {}
+            Err(_) => return self.is_broken = true,
+        }
         for (_, entry) in self.old_values.take_step() {
             write_whole(&entry, self.extras, &mut self.effects);
             self.entries += 1;
@@ -308,6 +325,15 @@ impl Snapshot {
         if !self.old_values.keep(self.effects.database(), entry) && !self.write_small(entry) {
             self.begin_large(entry);
         }
+        self.limit_buffer();
+    }
+
+    fn limit_buffer(&mut self) {
+        let requests = self.effects.encoded();
+        if let Some(queue) = self.overflow.queue_for(requests.bytes().len()) {
+            queue.push([requests.len(), 0], requests.bytes());
+            self.effects.clear();
+        }
     }
 
     /// As [`Snapshot::write_ahead`], for an entry that has left the table. The scan need not be told to skip its key, unless the key is
@@ -323,7 +349,10 @@ impl Snapshot {
     #[cold]
     pub(super) fn finish(&mut self, entry: &mut Entry) {
         if let Some(mut rest) = self.unfinished.remove(entry.key()) {
-            while !self.write_piece(entry, &mut rest, usize::MAX) {}
+            while !self.write_piece(entry, &mut rest, self.large_value_bytes * PIECE_FACTOR) {
+                self.limit_buffer();
+            }
+            self.limit_buffer();
         }
     }
 
@@ -361,7 +390,10 @@ impl Snapshot {
     fn prepare_for_change(&mut self, entry: &mut Entry) {
         match self.unfinished.get(entry.key()) {
             Some(Rest::Whole) => self.finish(entry),
-            Some(Rest::Pieces(transfer)) => transfer.emit_replaced(entry, &mut self.effects),
+            Some(Rest::Pieces(transfer)) => {
+                transfer.emit_replaced(entry, &mut self.effects);
+                self.limit_buffer();
+            }
             None => {}
         }
     }

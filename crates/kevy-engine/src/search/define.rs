@@ -4,7 +4,6 @@ use super::catalog::Catalog;
 use super::maintained::Maintained;
 use crate::commands::is_option;
 use crate::index_requests::deletes_documents;
-use crate::keyspace::ExpiryMode;
 use crate::{Context, EventClasses};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_search::{Definition, INDEX_EXISTS};
@@ -22,7 +21,7 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
     if cx.keyspace.database() != 0 {
         return Err(ErrorReply::text("Cannot create index on db != 0"));
     }
-    let is_replayed = is_replayed(cx);
+    let is_replayed = cx.keyspace.is_replaying();
     let effect = cx.keyspace.with_catalog(|catalog, keyspace| {
         if catalog.has_index(args.at(1)) {
             return Err(INDEX_EXISTS);
@@ -50,7 +49,7 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
 }
 
 pub(super) fn alter(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let is_replayed = is_replayed(cx);
+    let is_replayed = cx.keyspace.is_replaying();
     cx.keyspace.with_catalog(|catalog, keyspace| {
         let index = catalog.get(args.at(1)).ok_or(UNKNOWN_INDEX)?;
         if !is_replayed {
@@ -77,7 +76,7 @@ pub(super) fn alter(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
 }
 
 pub(super) fn update_synonyms(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let is_replayed = is_replayed(cx);
+    let is_replayed = cx.keyspace.is_replaying();
     let update = |index: &mut Maintained| {
         if !is_replayed {
             Definition::check_request(args)?;
@@ -167,7 +166,7 @@ pub(super) fn add_alias(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Erro
 }
 
 pub(super) fn update_alias(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let (alias, index, is_replayed) = (args.at(1), args.at(2), is_replayed(cx));
+    let (alias, index, is_replayed) = (args.at(1), args.at(2), cx.keyspace.is_replaying());
     cx.keyspace.with_catalog(|catalog, _| {
         let is_full =
             catalog.aliases().len() >= MOST_ALIASES && !catalog.aliases().contains_key(alias);
@@ -202,7 +201,7 @@ pub(super) fn delete_alias(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), E
 
 pub(super) fn add_words(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (name, words) = (args.at(1), args.skip(2));
-    if !is_replayed(cx) {
+    if !cx.keyspace.is_replaying() {
         cx.keyspace
             .with_catalog(|catalog, _| catalog.dictionaries().check_room(name, words))?;
     }
@@ -226,10 +225,6 @@ pub(super) fn delete_words(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), E
     }
     cx.reply.length(count);
     Ok(())
-}
-
-fn is_replayed(cx: &Context<'_>) -> bool {
-    cx.keyspace.expiry_mode() == ExpiryMode::Ignore
 }
 
 /// Records the command for the log and the replicas. It changes no key, so it does not affect `WATCH` or client-side caching.

@@ -1,6 +1,7 @@
 //! Large values in the RDB file of a dump.
 
 use super::*;
+use crate::runner::CountedFiles;
 use kevy_engine::keyspace::{DumpProgress, DumpReader};
 use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
 use kevy_engine::value::EncodingLimits;
@@ -93,6 +94,47 @@ fn dumps_hold_large_values_as_they_were_while_they_change() {
                 assert_eq!(state(&dump.load()), expected, "seed {seed}");
             }
         }
+    }
+}
+
+#[test]
+fn old_values_wait_in_a_file_when_many_change_at_once() {
+    for kind in TYPES {
+        let mut keyspace = Keyspace::new(1);
+        keyspace.set_large_value_bytes(2048);
+        let keys: Vec<_> = (0..3000).map(|number| format!("key{number}")).collect();
+        keys.iter()
+            .for_each(|key| fill(&mut keyspace, kind, key, 50));
+        let (before, files) = (state(&keyspace), CountedFiles::of(&mut keyspace));
+        let change_all = |keyspace: &mut Keyspace| {
+            for key in &keys {
+                run(keyspace, &format!("PEXPIREAT {key} 1800000000000"));
+            }
+        };
+
+        keyspace.begin_snapshot();
+        change_all(&mut keyspace);
+        let (spilled_bytes, mut restored) = (files.written_bytes(), empty());
+        assert!(
+            keyspace.snapshot_backlog_bytes() - spilled_bytes < 600 * 1024,
+            "{kind}"
+        );
+        while keyspace.has_snapshot() {
+            let mut effects = Effects::on();
+            keyspace.advance_snapshot(64, &mut effects);
+            assert!(effects.encoded().bytes().len() < 600 * 1024, "{kind}");
+            replay(&mut restored, &effects);
+        }
+        assert_eq!(state(&restored), before, "{kind}");
+
+        restored.set_large_value_bytes(2048);
+        CountedFiles::of(&mut restored);
+        let mut dump = Dumping::begin(&mut restored, FileVersion::Redis7_0, NOW);
+        change_all(&mut restored);
+        while let Some(bytes) = dump.advance(&mut restored) {
+            assert!(bytes < 600 * 1024, "{kind}");
+        }
+        assert_eq!(state(&dump.load()), before, "{kind}");
     }
 }
 

@@ -7,18 +7,14 @@
 //! The records of the keys with the same hash form a chain, of which memory holds only the head. A key that is in memory has no pending
 //! record.
 
-mod records;
-
-pub use records::SpillFile;
-
 use crate::{Effect, Replayer};
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::spill::{Records, SpillFile};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::command::Kind;
 use kevy_proto::log::{Requests, changes_indexes, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
-use records::Records;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -330,44 +326,6 @@ pub fn keys_of(request: Args<'_>) -> Vec<&[u8]> {
         .into_iter()
         .filter_map(|at| args.get(at))
         .collect()
-}
-
-/// Logged commands that wait in a temporary file, in batches.
-#[derive(Debug)]
-pub struct SpillQueue {
-    records: Records,
-    next: u64,
-    bytes: Vec<u8>,
-}
-
-impl SpillQueue {
-    /// An empty queue.
-    pub fn new(file: Box<dyn SpillFile>) -> Self {
-        Self {
-            records: Records::new(file),
-            next: 0,
-            bytes: Vec::new(),
-        }
-    }
-
-    /// Adds a batch, with a number of the caller's.
-    pub fn push(&mut self, tag: u64, requests: Requests<'_>) {
-        self.records.append([tag, requests.len()], requests.bytes());
-    }
-
-    /// Takes the oldest batch.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
-    pub fn pop(&mut self) -> Result<Option<(u64, Requests<'_>)>, String> {
-        if self.next == self.records.end() {
-            return Ok(None);
-        }
-        let header = self.records.header(self.next)?;
-        self.next = self.records.body(self.next, header, &mut self.bytes)?;
-        let [tag, count] = header.words;
-        Ok(Some((tag, Requests::encoded(count, &self.bytes))))
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use kevy_engine::Context;
 use kevy_engine::digest::Digest;
 use kevy_proto::resp::{Encoder, RequestBuffer, RespVersion};
 use kevy_proto::rng::Rng;
-use std::io;
 
 #[derive(Debug, Default)]
 struct InMemory {
@@ -13,16 +12,16 @@ struct InMemory {
 }
 
 impl SpillFile for InMemory {
-    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), String> {
         assert_eq!(offset as usize, self.bytes.len());
         if self.bytes.len() + bytes.len() > self.capacity {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err("the disk is full".into());
         }
         self.bytes.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn read_at(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+    fn read_at(&mut self, offset: u64, bytes: &mut [u8]) -> Result<(), String> {
         bytes.copy_from_slice(&self.bytes[offset as usize..][..bytes.len()]);
         Ok(())
     }

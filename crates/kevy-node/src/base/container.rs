@@ -2,6 +2,7 @@
 
 use super::Env;
 use kevy_config::Settings;
+use kevy_engine::spill::SpillFiles;
 
 /// The resident memory peaks at this many hundredths of `maxmemory`, plus [`OTHER_BYTES`] for the code, the threads and the buffers.
 const PEAK_PERCENT: u64 = 115;
@@ -45,6 +46,16 @@ impl Env {
 
     pub(crate) fn set_container_bytes(&mut self, bytes: Option<u64>) {
         self.container_bytes = bytes;
+    }
+
+    pub(crate) fn set_spill_files(&mut self, files: SpillFiles) {
+        self.spill_files = Some(files);
+    }
+
+    /// Where a snapshot puts old values that would exceed `maxmemory`. A server without the log may have no disk to write to.
+    pub(crate) fn spill_files(&self) -> Option<SpillFiles> {
+        let is_wanted = self.settings.server.maxmemory > 0 && self.settings.persistence.aof;
+        self.spill_files.clone().filter(|_| is_wanted)
     }
 
     pub(crate) fn memory_limit_bytes(&self) -> Option<u64> {

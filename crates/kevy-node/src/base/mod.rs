@@ -85,6 +85,7 @@ pub(crate) struct Env {
     membership: Option<Membership>,
     commit: &'static str,
     container_bytes: Option<u64>,
+    spill_files: Option<kevy_engine::spill::SpillFiles>,
     map: SlotMap,
     /// `maxmemory-clients`; 0 if there is no limit.
     client_memory_bytes: u64,
@@ -119,6 +120,7 @@ impl Env {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
             container_bytes: None,
+            spill_files: None,
             had_scopes: memory.had_scopes,
             is_stuck: false,
             shared_settings: Arc::new(Mutex::new(settings.clone())),

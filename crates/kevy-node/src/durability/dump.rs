@@ -93,7 +93,9 @@ impl Dump {
         let reader = DumpReader::new(version, env.now().unix, backlog_bytes);
         for id in &ids {
             mutant!(env, StaggeredDump if id.0 > 0 => continue);
-            stores.get(*id).keyspace.begin_dump(&reader);
+            let keyspace = &mut stores.get(*id).keyspace;
+            keyspace.set_spill_files(env.spill_files());
+            keyspace.begin_dump(&reader);
         }
         let mut writer = FileWriter::new(version);
         writer.origin(env.now().unix);

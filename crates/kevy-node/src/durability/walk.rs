@@ -234,6 +234,7 @@ impl SharedWalk {
             let store = stores.get(id);
             // Discard any state left from the previous snapshot: the store's shard may not have noticed yet that it ended.
             store.keyspace.abandon_snapshot();
+            store.keyspace.set_spill_files(env.spill_files());
             queue.data_bytes += store.keyspace.used_bytes() as u64;
             if purpose == Purpose::File {
                 store.keyspace.begin_file_snapshot(env.now().unix);

@@ -77,7 +77,7 @@ pub(crate) struct Exec {
     /// While eviction is unfinished: `maxmemory`, and the least that memory has been above that limit.
     eviction_backlog: Option<(u64, u64)>,
     /// On shard 0: the evictions of the start that are not in the log yet.
-    unlogged_evictions: Option<Box<kevy_log::SpillQueue>>,
+    unlogged_evictions: Option<Box<kevy_engine::spill::SpillQueue>>,
     mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,

@@ -4,7 +4,6 @@
 use super::field_expiry::{counted, deadline_of, in_any_order, shown_fields};
 use super::{GROW, WRITE, edit, edit_or_create, row};
 use crate::commands::expiry::{Given, is};
-use crate::keyspace::ExpiryMode;
 use crate::value::hash::Field;
 use crate::value::{Collection, EncodingLimits, Hash};
 use crate::{Command, Context, EventClasses};
@@ -77,7 +76,7 @@ impl ExpiryRequest {
     /// Whether the deadline has passed, so that the fields are removed at once. In a replay they stay until their `HDEL` follows.
     fn has_passed(self, cx: &Context<'_>) -> bool {
         match self {
-            Self::At(at) => at <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore,
+            Self::At(at) => at <= cx.now.unix && !cx.keyspace.is_replaying(),
             Self::Unsaid | Self::Persist | Self::Keep => false,
         }
     }

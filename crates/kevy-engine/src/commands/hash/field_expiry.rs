@@ -4,7 +4,6 @@
 
 use super::{READ, WRITE, edit, row};
 use crate::commands::expiry::{Condition, Given, is, name_of};
-use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
 use crate::value::Hash;
 use crate::value::hash::LATEST_DEADLINE_MS;
@@ -48,10 +47,10 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     // This empty edit only checks the key's type, because Redis reports `WRONGTYPE` before it parses the other arguments.
     edit(cx, key, |_, _, _| ())?;
     let deadline = deadline_of(cx, args, args.at(2), given)?;
-    let (condition, names) = condition_and_fields(args, is_replayed(cx))?;
+    let (condition, names) = condition_and_fields(args, cx.keyspace.is_replaying())?;
     // During replay or replication, store a deadline even if it has passed. The field's `HDEL`
     // follows in the log.
-    let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
+    let passed = deadline <= cx.now.unix && !cx.keyspace.is_replaying();
     let expiry_request = ExpiryRequest {
         condition,
         deadline,
@@ -92,7 +91,8 @@ pub(super) fn deadline_of(
     }
     match given.to_unix(number, cx.now.unix) {
         Some(deadline) if deadline.0 <= LATEST_DEADLINE_MS => Ok(deadline),
-        Some(_) if is_replayed(cx) => {
+        // Valkey accepts and propagates later deadlines than Redis.
+        Some(_) if cx.keyspace.is_replaying() => {
             cx.effects.note_ambiguity();
             Ok(UnixMillis(LATEST_DEADLINE_MS))
         }
@@ -100,13 +100,7 @@ pub(super) fn deadline_of(
     }
 }
 
-/// Whether the request comes from a log or a primary. Checks are then relaxed, because Valkey
-/// accepts and propagates later deadlines than Redis, and `XX` together with `GT` or `LT`.
-fn is_replayed(cx: &Context<'_>) -> bool {
-    cx.keyspace.expiry_mode() == ExpiryMode::Ignore
-}
-
-/// Reads `[NX|XX|GT|LT]` and `FIELDS count field ...`, in either order.
+/// Reads `[NX|XX|GT|LT]` and `FIELDS count field ...`, in either order. A replay may have `XX` with `GT` or `LT`, as Valkey allows.
 fn condition_and_fields<'a>(
     args: Args<'a>,
     is_replayed: bool,

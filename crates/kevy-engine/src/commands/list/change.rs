@@ -3,7 +3,6 @@
 use super::{position_of, range_of};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
-use crate::keyspace::ExpiryMode;
 use crate::number::{integer, negatable};
 use crate::value::{End, List};
 use crate::{Command, Context, EventClasses};
@@ -112,7 +111,7 @@ fn linsert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn lrem(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, element) = (args.at(1), args.at(3));
     // Redis 7.0 and earlier releases take the lowest count too, and log it.
-    let is_replayed = cx.keyspace.expiry_mode() == ExpiryMode::Ignore;
+    let is_replayed = cx.keyspace.is_replaying();
     let count = if is_replayed { integer } else { negatable }(args.at(2))?;
     let from = if count < 0 { End::Right } else { End::Left };
     let most = match count.unsigned_abs() {

@@ -1,7 +1,6 @@
 //! How `SORT` orders elements.
 
 use super::{Options, Order, pattern};
-use crate::keyspace::ExpiryMode;
 use crate::{Context, double};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -31,7 +30,7 @@ pub(super) fn ordered(
         let weight = weight(cx, &element, options.order)?;
         items.push((weight, element, index));
     }
-    if cx.keyspace.expiry_mode() == ExpiryMode::Ignore && has_ties(&items) {
+    if cx.keyspace.is_replaying() && has_ties(&items) {
         cx.effects.note_ambiguity();
     }
     let order = |a: &Item, b: &Item| {

@@ -1,6 +1,6 @@
 //! Transferring pending entries between consumers: `XCLAIM XAUTOCLAIM`.
 
-use super::{GroupChange, GroupName, id, is_replayed, no_group, reply_entry, reply_id};
+use super::{GroupChange, GroupName, id, no_group, reply_entry, reply_id};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
@@ -153,7 +153,7 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         return Err(no_group(key, name, ""));
     }
     let (ids, last_id, claim) = parse_xclaim(cx, args)?;
-    let (is_replayed, reply) = (is_replayed(cx.keyspace), &mut cx.reply);
+    let (is_replayed, reply) = (cx.keyspace.is_replaying(), &mut cx.reply);
     let change = |stream: &mut Stream, _: &EncodingLimits| {
         stream.edit_group(name, |entries, group| {
             let known = group
@@ -240,7 +240,7 @@ fn parse_xclaim<'a>(
     if let Some(time) = delivered_ms {
         // A replay accepts a time in the future: it was validated when the command first ran,
         // possibly against another clock.
-        let applies = is_replayed(cx.keyspace);
+        let applies = cx.keyspace.is_replaying();
         let sane = time >= 0 && (applies || time <= now_ms);
         claim.delivered_ms = if sane { time } else { now_ms };
     }

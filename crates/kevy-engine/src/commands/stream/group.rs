@@ -1,7 +1,7 @@
 //! Consumer groups: `XGROUP`, and `XACK`.
 
 use super::delete::emit_with_ids;
-use super::{GroupName, bad_subcommand, id, is_replayed, no_group_in_key, note_consumer_created};
+use super::{GroupName, bad_subcommand, id, no_group_in_key, note_consumer_created};
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::commands::reply_help;
@@ -168,7 +168,7 @@ fn limit_repetition(args: Args<'_>, longest: usize) -> Result<(), ErrorReply> {
 
 fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut options = Options::parse(args, true)?;
-    let is_replayed = is_replayed(cx.keyspace);
+    let is_replayed = cx.keyspace.is_replaying();
     let (key, name) = (args.at(2), args.at(3));
     let is_there = cx.keyspace.is_alive(key, cx.now, cx.effects);
     let stream = if is_there {
@@ -218,7 +218,7 @@ fn last_id(stream: Option<&Stream>) -> StreamId {
 
 fn set_id(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut options = Options::parse(args, false)?;
-    let is_replayed = is_replayed(cx.keyspace);
+    let is_replayed = cx.keyspace.is_replaying();
     let group = GroupName {
         key: args.at(2),
         name: args.at(3),

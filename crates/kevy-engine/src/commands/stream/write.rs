@@ -2,7 +2,6 @@
 
 use super::delete::{References, Removal, emit_with_ids};
 use super::id::{self, NewId};
-use super::is_replayed;
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
@@ -85,7 +84,7 @@ struct Added {
 }
 
 fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let options = Options::of_xadd(args, is_replayed(cx.keyspace))?;
+    let options = Options::of_xadd(args, cx.keyspace.is_replaying())?;
     let (key, pairs) = (args.at(1), args.skip(options.end));
     if pairs.len() < 2 || pairs.len() % 2 == 1 {
         return Err(ErrorReply::WrongArity(String::from("xadd")));
@@ -160,7 +159,7 @@ fn choose_id(entries: &Entries, wanted: NewId, now_ms: u64) -> Result<StreamId, 
 }
 
 fn xtrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let trim = Options::of_xtrim(args, is_replayed(cx.keyspace))?;
+    let trim = Options::of_xtrim(args, cx.keyspace.is_replaying())?;
     let key = args.at(1);
     let trim = |stream: &mut Stream, limits: &EncodingLimits| trim.run(stream, limits);
     let removal = cx
@@ -391,7 +390,7 @@ fn xsetid(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let last_id = id::parse(args.at(2))?;
     let (added, max_deleted_id) = setid_options(args, last_id)?;
-    let is_replayed = is_replayed(cx.keyspace);
+    let is_replayed = cx.keyspace.is_replaying();
     // From a client, `MAXDELETEDID 0-0` leaves the id unchanged.
     let max_deleted_id = max_deleted_id.filter(|id| *id != StreamId::MIN || is_replayed);
     let set = |stream: &mut Stream, _: &EncodingLimits| {

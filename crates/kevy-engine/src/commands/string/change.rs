@@ -2,7 +2,7 @@
 
 use super::{check_length, is_raw};
 use crate::commands::columns::in_group;
-use crate::keyspace::{Expiry, ExpiryMode};
+use crate::keyspace::Expiry;
 use crate::{Command, Context, EventClasses, number};
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -65,7 +65,7 @@ fn setrange(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let offset = usize::try_from(number::integer(args.at(2))?)
         .map_err(|_| ErrorReply::text("ERR offset is out of range"))?;
     let longest = ctx.keyspace.longest_string_bytes();
-    let is_replayed = ctx.keyspace.expiry_mode() == ExpiryMode::Ignore;
+    let is_replayed = ctx.keyspace.is_replaying();
     let access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let length = access.string()?.map_or(0, <[u8]>::len);
     if data.is_empty() {

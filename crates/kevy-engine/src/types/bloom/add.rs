@@ -9,7 +9,6 @@ use super::layer::is_error_rate;
 use super::{NOT_FOUND, encoding};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
-use crate::keyspace::ExpiryMode;
 use crate::number::parse_i64;
 use crate::types::BloomDefaults;
 use crate::{Command, Context, Effects, EventClasses, double};
@@ -256,7 +255,7 @@ fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let error = ErrorReply::text;
     let mut parameters = Parameters::configured(cx);
     let (mut may_create, mut may_scale, mut expansion) = (true, true, None);
-    let mut at = 1 + usize::from(is_replayed(cx) && is_marked_as_padded(args));
+    let mut at = 1 + usize::from(cx.keyspace.is_replaying() && is_marked_as_padded(args));
     let mut next = || {
         at += 1;
         args.get(at)
@@ -311,7 +310,7 @@ fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     )?;
     // Redis propagates a `BF.ADD` even if the filter was full and refused the item. So when replaying a log or
     // replication stream, report the item as not added instead of failing.
-    if outcome.is_err() && is_replayed(cx) {
+    if outcome.is_err() && cx.keyspace.is_replaying() {
         outcome = Ok(false);
     }
     cx.reply.boolean(outcome.map_err(error_of)?);
@@ -389,14 +388,14 @@ fn add_items(
     }
     // The item did not fit kevy's limit on filter size. Redis has no such limit and has added it, so fail the replay instead of silently
     // diverging.
-    if is_too_large && is_replayed(cx) {
+    if is_too_large && cx.keyspace.is_replaying() {
         return Err(error_of(Refusal::TooLarge));
     }
     Ok(())
 }
 
 fn sizing(cx: &Context<'_>, args: Args<'_>) -> Sizing {
-    if is_replayed(cx) && !is_marked_as_padded(args) {
+    if cx.keyspace.is_replaying() && !is_marked_as_padded(args) {
         Sizing::AsRedis
     } else {
         Sizing::Padded
@@ -416,10 +415,6 @@ pub(super) fn is_marked_as_padded(effect: Args<'_>) -> bool {
 /// The largest filter that a client may make. A larger one would evict all other keys, and still not fit.
 fn limit_bytes(cx: &Context<'_>) -> u64 {
     cx.keyspace.memory_limit_bytes() as u64
-}
-
-fn is_replayed(cx: &Context<'_>) -> bool {
-    cx.keyspace.expiry_mode() == ExpiryMode::Ignore
 }
 
 fn load_chunk(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

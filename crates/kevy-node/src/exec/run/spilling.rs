@@ -9,9 +9,10 @@ use crate::shard::Shard;
 use crate::store::Dependencies;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::Policy;
-use kevy_log::{Spill, SpillFile, SpillQueue, keys_of};
+use kevy_engine::spill::{SpillFiles, SpillQueue};
+use kevy_log::{Spill, keys_of};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::split_effect;
+use kevy_proto::log::{Requests, split_effect};
 use kevy_proto::resp::Args;
 
 /// Loading may exceed `maxmemory` by that divided by the first number, plus the second. So a full cache restarts without a spill.
@@ -24,8 +25,9 @@ const BATCHES_PER_TURN: usize = 64;
 const RESTORES_PER_TURN: usize = 256;
 
 impl Shard {
-    /// Gives shard 0 the temporary files with which a start keeps within `maxmemory`. Call it before the event loop starts.
-    pub fn set_spill_files(&mut self, create: impl Fn() -> Box<dyn SpillFile>) {
+    /// Gives the shard the temporary files with which a start and a snapshot keep within `maxmemory`. Call it before the event loop starts.
+    pub fn set_spill_files(&mut self, files: &SpillFiles) {
+        self.env.set_spill_files(files.clone());
         let settings = self.env.settings();
         // Replicas and members leave eviction to the server that writes.
         let is_writer = settings.replication.upstream.is_none() && settings.cluster.peers.is_none();
@@ -34,11 +36,11 @@ impl Shard {
             return;
         }
         for id in self.env.all_shards() {
-            let spill = Spill::new(create(), CHAINS / usize::from(self.shards()));
+            let spill = Spill::new(files.create(), CHAINS / usize::from(self.shards()));
             self.latch_alone(id).spill = Some(Box::new(spill));
         }
         self.stores.release();
-        self.exec.unlogged_evictions = Some(Box::new(SpillQueue::new(create())));
+        self.exec.unlogged_evictions = Some(Box::new(SpillQueue::new(files.create())));
     }
 
     fn evicts(&self) -> bool {
@@ -156,7 +158,8 @@ impl Shard {
             drop((keyspace.take_events(), keyspace.take_garbage()));
             self.stores.note_evicted(id, count);
             if let Some(queue) = &mut self.exec.unlogged_evictions {
-                queue.push(id.0.into(), effects.encoded());
+                let requests = effects.encoded();
+                queue.push([id.0.into(), requests.len()], requests.bytes());
             }
             if count == 0 {
                 break;
@@ -186,8 +189,8 @@ impl Shard {
             return;
         };
         for _ in 0..BATCHES_PER_TURN {
-            let (id, requests) = match queue.pop() {
-                Ok(Some((id, requests))) => (ShardId(id as u16), requests),
+            let (id, count, bytes) = match queue.pop() {
+                Ok(Some(([id, count], bytes))) => (ShardId(id as u16), count, bytes),
                 Ok(None) => return self.durability.hold_writes_for_evictions(false),
                 Err(what) => return self.env.fail(format!("cannot log an eviction {what}")),
             };
@@ -195,7 +198,7 @@ impl Shard {
             self.begin_unit();
             let effects = self.stores.effects();
             effects.want(true);
-            requests.for_each(|effect| effects.emit_again(effect));
+            Requests::encoded(count, &bytes).for_each(|effect| effects.emit_again(effect));
             let unit = &mut Unit::default();
             self.record_effects(unit, id);
             self.end_unit(unit, &mut Dependencies::default());
