@@ -130,11 +130,23 @@ fn in_order(reply: &Reply, step: usize) -> String {
     items.join(", ")
 }
 
+/// The fields of `XINFO STREAM` that Redis 7.0 lacks.
+const LATER_FIELDS: [&[u8]; 8] = [
+    b"active-time",
+    b"idmp-duration",
+    b"idmp-maxsize",
+    b"pids-tracked",
+    b"iids-tracked",
+    b"iids-added",
+    b"iids-duplicates",
+    b"nacked-count",
+];
+
 /// A stream without what depends on when and how it was built: the sizes of its blocks, and when consumers were seen (an
 /// append-only file does not say).
 fn without_accidents(reply: &Reply) -> Reply {
     without_values(
-        &without(reply, &[b"active-time"]),
+        &without(reply, &LATER_FIELDS),
         &[b"radix-tree-keys", b"radix-tree-nodes", b"seen-time"],
     )
 }

@@ -101,7 +101,8 @@ has Redis's default too; with neither, kevy's log is on. The rules in this table
 | --- | --- |
 | `appendonly no` | no log, and Redis's default save points unless `save` is set. `--no-aof`, `KEVY_AOF` and `aof` imply none. With save points the data is saved as an RDB file ([Persistence](PERSISTENCE.md#without-the-log)); a server that replicates then keeps its log instead, with a warning |
 | `save \"\"`, or a bare `--save` | no save points. Outside a `redis.conf` the log stays on, with a warning unless `appendonly` is set |
-| `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0`, `tls-replication no`, `tls-cluster no` and an unrestricted default user are accepted |
+| `rename-command NAME \"\"` | adds the command to `disabled_commands`. Any other new name refuses the start |
+| `requirepass`, `user`, `aclfile`, `tls-*` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0`, `tls-replication no`, `tls-cluster no` and an unrestricted default user are accepted |
 | `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
 | `replicaof host port` | follows the kevy, [Redis or Valkey](REPLICATION.md#following-a-redis-or-a-valkey) whose clients connect there. In `kevy.toml` it is `upstream = \"redis://host:port\"` |
 | `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |

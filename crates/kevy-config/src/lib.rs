@@ -181,6 +181,8 @@ named_choices! {
         Notice = "notice",
         /// Only what needs attention.
         Warning = "warning",
+        /// Only errors.
+        Nothing = "nothing",
     }
 }
 
@@ -202,6 +204,7 @@ impl LogLevel {
             Self::Verbose => tracing::Level::DEBUG,
             Self::Notice => tracing::Level::INFO,
             Self::Warning => tracing::Level::WARN,
+            Self::Nothing => tracing::Level::ERROR,
         }
     }
 }

@@ -444,7 +444,7 @@ mod tests {
         (
             &["loglevel", "foo"],
             "loglevel",
-            "argument(s) must be one of the following: debug, verbose, notice, warning",
+            "argument(s) must be one of the following: debug, verbose, notice, warning, nothing",
         ),
         (
             &["client-output-buffer-limit", "normal 0 0"],

@@ -53,9 +53,9 @@ impl Draft {
         {
             draft.read_file(file);
         }
-        draft.read_redis_confs(inputs, include);
+        let mut reading = draft.read_redis_confs(inputs, include);
         draft.read_environment(&inputs.environment);
-        draft.read_flags(&inputs.flags);
+        draft.read_flags(&inputs.flags, &mut reading);
         draft.settle_redis_names();
         if draft.settings.server.threads == 0 {
             draft.settings.server.threads = usable_cores.clamp(1, usize::from(MAX_SHARDS)) as u16;
@@ -146,22 +146,13 @@ impl Draft {
         self.warn(origin, "unknown environment variable".into(), &advice);
     }
 
-    fn read_flags(&mut self, flags: &[(&'static str, String)]) {
-        let mut save_points = String::new();
-        for (flag, value) in flags.iter().filter(|(flag, _)| *flag != redis::INCLUDE) {
+    fn read_flags(&mut self, flags: &[(&'static str, String)], reading: &mut redis::Reading<'_>) {
+        for (flag, value) in flags {
             let origin = Origin::Flag((*flag).into());
             match rows().find(|row| row.flag == Some(flag)) {
                 Some(row) => self.set(row, &redis::unquoted(row.name, value), origin),
-                None if redis::is_known(flag) => {
-                    let (value, origin) = (
-                        redis::unquoted(flag, value),
-                        Origin::Flag(format!("--{flag}")),
-                    );
-                    if *flag == "save" {
-                        self.add_save_points(&mut save_points, &value, origin);
-                    } else {
-                        self.set_by_name(flag, &value, origin);
-                    }
+                None if redis::is_known(flag) || *flag == redis::INCLUDE => {
+                    self.read_directive_flag(flag, value, reading)
                 }
                 None => self.fault(
                     origin,

@@ -276,7 +276,7 @@ fn group(form: Form, group: &Group) -> Form {
         form = form
             .id(id)
             .bytes(consumer.map_or(&[][..], |consumer| consumer.name()))
-            .number(pending.delivered_ms.cast_unsigned())
+            .number(pending.time_ms().cast_unsigned())
             .number(pending.deliveries.cast_unsigned());
     }
     form

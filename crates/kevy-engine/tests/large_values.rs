@@ -108,6 +108,7 @@ fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
         ("stream", 1) => format!("XDELEX {key} DELREF IDS 1 {number}-0"),
         ("stream", 2) => format!("XTRIM {key} MINID {}", number / 3),
         ("stream", 3) => format!("XREADGROUP GROUP g c COUNT {few} STREAMS {key} >"),
+        ("stream", 4) if few < 15 => format!("XNACK {key} g FAIL IDS 1 {number}-0 FORCE"),
         ("stream", 4) => format!("XACK {key} g {number}-0"),
         ("stream", 5) => format!("XSETID {key} {number}-0"),
         ("stream", 6) => match rng.below(8) {

@@ -204,6 +204,10 @@ fn command() -> impl Strategy<Value = String> {
         3 => (key(), group(), consumer(), ids(), option(" FORCE"), option(" JUSTID"), option(" LASTID 9-9"))
             .prop_map(|(k, g, c, ids, force, justid, last)| format!("XCLAIM {k} {g} {c} 0 {ids}{force}{justid}{last}")),
         2 => (key(), group(), consumer(), 0..50_u64).prop_map(|(k, g, c, idle)| format!("XAUTOCLAIM {k} {g} {c} {idle} 0 COUNT 3")),
+        4 => (key(), group(), prop::sample::select(&["SILENT", "FAIL", "FATAL"][..]), id(), option(" FORCE"))
+            .prop_map(|(k, g, mode, id, force)| format!("XNACK {k} {g} {mode} IDS 1 {id}{force}")),
+        4 => (key(), consumer(), 0..5_u8).prop_map(|(k, producer, n)| format!("XADD {k} IDMP {producer} {n} * a b")),
+        1 => (key(), 1..4_u8).prop_map(|(k, n)| format!("XCFGSET {k} IDMP-MAXSIZE {n}")),
         1 => Just("COPY s t REPLACE".to_owned()),
         1 => Just("RENAME t s".to_owned()),
         3 => (references(), 0..12_u8).prop_map(|(how, length)| format!("XTRIM s {how} MAXLEN {length}")),

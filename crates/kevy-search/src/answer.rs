@@ -28,6 +28,8 @@ pub(crate) enum Body {
     },
     /// The second field is set if the request wants a cursor.
     Table(Table, Option<Box<Continuation>>),
+    /// The rows of `FT.HYBRID`.
+    Fused(Table),
     Text(String),
     Tags(Statistics),
     Corrections(Vec<Correction>),
@@ -73,6 +75,7 @@ impl Answer {
                 });
             }
             Body::Table(table, _) => table.write(table.rows.len(), out),
+            Body::Fused(table) => table.write_fused(out),
             Body::Text(text) => out.bulk(text.as_bytes()),
             Body::Tags(statistics) => {
                 out.set(statistics.terms().count());
@@ -99,6 +102,20 @@ impl Answer {
 }
 
 impl Table {
+    fn write_fused(&self, out: &mut Encoder<'_>) {
+        out.map(4);
+        out.simple("total_results");
+        out.length(self.total);
+        out.simple("results");
+        out.array(self.rows.len());
+        (self.rows.iter()).for_each(|row| self.projection.write(row, out));
+        out.simple("warnings");
+        out.array(0);
+        // Clients expect this field. A reply must not depend on how a query was run, so it has no time.
+        out.simple("execution_time");
+        out.double(0.0);
+    }
+
     /// Writes the first `count` rows.
     pub(crate) fn write(&self, count: usize, out: &mut Encoder<'_>) {
         write_results(self.total, count, 1, out, &|position, out| {

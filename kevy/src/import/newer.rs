@@ -3,8 +3,7 @@
 use kevy_engine::commands::copy_database;
 use kevy_engine::number::database_below;
 pub(super) use kevy_engine::redis_aof::newer::{
-    count_delivery, is_delivery, is_repeated_entry, limits_entries_read, unsupported_type,
-    with_entries_read_limited, without_producer, xnack,
+    count_delivery, is_delivery, limits_entries_read, unsupported_type, with_entries_read_limited,
 };
 use kevy_engine::{Command, Keyspace};
 use kevy_proto::command::Kind;

@@ -78,18 +78,8 @@ fn masked(reply: &Reply) -> Vec<u8> {
 }
 
 const TIMES: [&str; 2] = ["idle", "seen-time"];
-/// Times that Redis tells since version 7.2, and figures of Redis 8.8's idempotent producers and `XNACK`, which kevy lacks.
-const NEWER_FIGURES: [&str; 9] = [
-    "inactive",
-    "active-time",
-    "idmp-duration",
-    "idmp-maxsize",
-    "pids-tracked",
-    "iids-tracked",
-    "iids-added",
-    "iids-duplicates",
-    "nacked-count",
-];
+/// Times that Redis tells since version 7.2.
+const NEWER_FIGURES: [&str; 2] = ["inactive", "active-time"];
 
 fn is_newer_figure((name, value): (&Reply, &Reply)) -> bool {
     let is_named = matches!(name, Reply::Bulk(name) if NEWER_FIGURES.iter().any(|figure| figure.as_bytes() == name));

@@ -45,10 +45,6 @@ impl Grammar {
         let mut rows = syntax::read(redis);
         rows.retain(|row| skipped::reason(&row.name[0]).is_none());
         rows.retain(|row| !["array", "module"].contains(&row.group.as_str()));
-        for row in &mut rows {
-            // kevy has no idempotent producers.
-            row.arguments.retain(|argument| argument.name != "idmp");
-        }
         Self {
             rows,
             version: Version::of(redis),

@@ -25,9 +25,10 @@ const SKIPPED: &[(&[&str], &str)] = &[
         ],
         "differ by design",
     ),
+    (&["TRIMSLOTS"], "of Redis 8, and not in kevy"),
     (
-        &["TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK"],
-        "of Redis 8, and not in kevy",
+        &["XIDMPRECORD"],
+        "Redis forgets an old entry's id at some time in the next second",
     ),
     (
         &[

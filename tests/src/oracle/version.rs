@@ -81,7 +81,7 @@ const REDIS_7_0: &[Rule] = &[
                 .ends_with(b"payload version or checksum are wrong\r\n")
             && case.kevy_says("-ERR")
     }),
-    // It counts what a group has read in another way.
+    // It counts what a group has read in another way, and has no figures of producers and released entries.
     (Known::Reply, |case| {
         case.is(&["XINFO"]) && without_counters(case.redis) == without_counters(case.kevy)
     }),
@@ -203,7 +203,8 @@ impl Version {
         rule.map(|(known, _)| *known)
     }
 
-    /// What has to precede `step`. Redis 7.0 creates a consumer only when it gets an entry, so it is told to beforehand.
+    /// What has to precede `step`. Redis 7.0 creates a consumer only when it gets an entry, so it is told to beforehand. An idempotent
+    /// `XADD` must generate its id, which is the same on both servers only in a stream that is ahead of the clock.
     pub(super) fn preparations(self, step: &Args) -> Vec<Args> {
         let args = &step[usize::from(step[0] == b"OTHER")..];
         let create = |key: &Vec<u8>, names: &[Vec<u8>]| {
@@ -215,6 +216,23 @@ impl Version {
         };
         let find = |option: &str| args.iter().rposition(|word| is(word, option));
         match args {
+            [name, key, ..]
+                if is(name, "XADD")
+                    && let Some(at) = find("IDMP").or(find("IDMPAUTO")) =>
+            {
+                let origin = args[at..]
+                    .iter()
+                    .take(2 + usize::from(is(&args[at], "IDMP")));
+                let add = [
+                    args!["XADD", key.clone()],
+                    origin.cloned().collect(),
+                    args!["*", "f", "v"],
+                ];
+                vec![
+                    args!["XADD", key.clone(), "9000000000000-*", "f", "v"],
+                    add.concat(),
+                ]
+            }
             _ if self == Self::Redis8 => Vec::new(),
             [name, key, _, _, ..] if is(name, "XCLAIM") || is(name, "XAUTOCLAIM") => {
                 vec![create(key, &args[2..4])]
@@ -274,9 +292,22 @@ fn with_17_decimals(reply: Reply) -> Reply {
     })
 }
 
-/// The canonical text of an `XINFO` reply without the values of `entries-read` and `lag`.
+/// The canonical text of an `XINFO` reply without the values of `entries-read` and `lag`, and without the figures that Redis 7.0 lacks, as
+/// long as those have their defaults.
 fn without_counters(reply: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(reply).into_owned();
+    for (name, default) in [
+        ("idmp-duration", 100),
+        ("idmp-maxsize", 100),
+        ("pids-tracked", 0),
+        ("iids-tracked", 0),
+        ("iids-added", 0),
+        ("iids-duplicates", 0),
+        ("nacked-count", 0),
+    ] {
+        let pair = format!("{:?}, {:?}", Reply::bulk(name), Reply::Integer(default));
+        text = (text.replace(&format!("({pair}), "), "")).replace(&format!("{pair}, "), "");
+    }
     for name in ["entries-read", "lag"] {
         let name = format!("{:?}, ", Reply::bulk(name));
         let mut parts = text.split(&name);

@@ -300,6 +300,8 @@ fn stream_word(rng: &mut Rng, syntax: &Syntax, name: &str, step: u64) -> Option<
         "consumer" | "consumername" => {
             of(rng, &["alice", "alice", "alice", "bob", "bob", "carol", ""])
         }
+        "pid" | "iid" => of(rng, &["a", "a", "a", "a", "b", "b", "c", ""]),
+        "idmp-duration" | "idmp-maxsize" => of(rng, &["1", "2", "100", "100", "0", "86401"]),
         "min-idle-time" | "ms" => idle(rng),
         "unix-time-milliseconds" => of(rng, &["0", "1", "-1"]),
         "entries_added" | "entries_read" | "entries-added" | "entriesread" => {

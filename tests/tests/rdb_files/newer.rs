@@ -64,6 +64,17 @@ fn files_of_redis_8_are_imported() {
         let mut connection = server.connect();
         assert_holds_sample(&mut connection);
         assert_eq!(connection.run("XLEN produced"), Reply::Integer(2));
+        let info = connection.run("XINFO STREAM produced");
+        assert_eq!(
+            info.items()[16..18],
+            [Reply::bulk("idmp-maxsize"), Reply::Integer(10)],
+            "{name}"
+        );
+        assert_eq!(
+            connection.run("XPENDING stream group 1-1 1-1 1").items()[0].items()[2],
+            Reply::Integer(-1),
+            "{name}"
+        );
         let released = connection.run("XAUTOCLAIM stream group bob 1000000000000 0 JUSTID");
         assert_eq!(words(&released.items()[1]), "1-1", "{name}");
     }

@@ -235,9 +235,12 @@ fn what_redis_8_propagates_for_streams_is_applied_and_logged() {
     let pending = kevy.connect().run("XPENDING s g - + 9");
     let entry = pending.items()[0].items();
     assert_eq!(
-        (&entry[1], &entry[3]),
-        (&Reply::bulk(""), &Reply::Integer(3))
+        entry[1..],
+        [Reply::bulk(""), Reply::Integer(-1), Reply::Integer(3)]
     );
+    let info = kevy.connect().run("XINFO STREAM s");
+    let figures = [15, 23, 25].map(|at| info.items()[at].as_integer());
+    assert_eq!(figures, [Some(9), Some(1), Some(1)]);
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod from_redis;
 mod links;
 mod order;
 mod outside_replicas;
+mod producers;
 mod publications;
 mod refusals;
 mod renames;

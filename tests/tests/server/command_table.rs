@@ -83,7 +83,8 @@ const LATER: &[(&[&str], &str)] = &[
         "Redis 8.6",
     ),
     (&["delex", "digest", "msetex"], "Redis 8.4"),
-    (&["increx"], "Redis 8.8"),
+    (&["xcfgset", "xidmprecord"], "Redis 8.6"),
+    (&["increx", "xnack"], "Redis 8.8"),
     (&["client|capa", "delifeq"], "Valkey"),
     (
         &[

@@ -137,7 +137,7 @@ fn check_config_takes_settings_behind_it() {
         "appendonly yes\nloglevel nothing\nport 0\nunixsocket s",
     )];
     let converted = run_kevy(&["check-config", "redis.conf", "--hz", "30"], &files);
-    for line in ["hz = 30", "loglevel = \"warning\"", "port = 0"] {
+    for line in ["hz = 30", "loglevel = \"nothing\"", "port = 0"] {
         let mut lines = converted.stdout.lines();
         assert!(lines.any(|found| found == line), "{line}: {converted:?}");
     }
@@ -161,7 +161,7 @@ fn flags_are_taken_in_the_forms_that_deployments_use() {
         ),
         (
             &["--loglevel", "nothing", "--tls-replication", "no"],
-            &["loglevel = \"warning\""],
+            &["loglevel = \"nothing\""],
         ),
     ] {
         let converted = run_kevy(&[&["check-config"], flags].concat(), &files);
@@ -332,4 +332,30 @@ fn a_save_creates_the_dump_beside_the_log_only_under_a_configuration_for_redis()
         assert_eq!(server.connect().run("SAVE"), Reply::ok());
         assert_eq!(server.directory().join("dump.rdb").exists(), creates);
     }
+}
+
+#[test]
+fn a_disabled_command_is_unknown_to_clients_and_scripts() {
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("redis.conf");
+    std::fs::write(
+        &path,
+        "rename-command FLUSHDB \"\"\nrename-command MIGRATE ''\n",
+    )
+    .unwrap();
+    let spec = Spec::threads(2).arg(&path);
+    let server = spec.arg("--rename-command").arg("FlushAll").arg("").start();
+    let mut client = server.connect();
+    assert_eq!(client.run("SET k v"), Reply::ok());
+    for command in ["FLUSHDB", "flushall"] {
+        assert!(
+            client
+                .run(command)
+                .error()
+                .starts_with("ERR unknown command")
+        );
+        let called = client.ask(&["EVAL", &format!("redis.call('{command}')"), "0"]);
+        assert!(called.error().contains("Unknown Redis command"));
+    }
+    assert_eq!(client.run("GET k").text(), "v");
 }

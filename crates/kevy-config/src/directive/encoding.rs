@@ -4,13 +4,14 @@ use super::definition::Directive;
 use super::fields::number;
 use super::{I32_MAX, I64_MAX, ROW};
 use crate::value::{Field, Kind};
+use kevy_engine::value::stream::Retention;
 
 /// Accessors for a numeric encoding limit.
 macro_rules! limit {
-    ($field:ident: $type:ty) => {
+    ($($field:ident).+: $type:ty) => {
         Field {
-            read: |settings| Some(settings.encoding.limits.$field as i64),
-            write: |settings, number| settings.encoding.limits.$field = number as $type,
+            read: |settings| Some(settings.encoding.limits.$($field).+ as i64),
+            write: |settings, number| settings.encoding.limits.$($field).+ = number as $type,
         }
     };
 }
@@ -180,6 +181,32 @@ pub(super) static ROWS: &[Directive] = &[
             field: limit!(stream_node_max_entries: usize),
         },
         about: "Most entries of a block of a stream. 0: no limit.",
+        ..ROW
+    },
+    Directive {
+        section: "encoding",
+        key: "stream_idmp_duration",
+        name: "stream-idmp-duration",
+        kind: Kind::Integer {
+            min: 1,
+            max: *Retention::SECONDS.end() as i64,
+            unit: "seconds",
+            field: limit!(stream_retention.seconds: usize),
+        },
+        about: "For how long a stream remembers the message ids of idempotent producers, unless `XCFGSET` has set that.",
+        ..ROW
+    },
+    Directive {
+        section: "encoding",
+        key: "stream_idmp_maxsize",
+        name: "stream-idmp-maxsize",
+        kind: Kind::Integer {
+            min: 1,
+            max: *Retention::IDS.end() as i64,
+            unit: "",
+            field: limit!(stream_retention.ids: usize),
+        },
+        about: "How many message ids a stream remembers of each idempotent producer, unless `XCFGSET` has set that.",
         ..ROW
     },
 ];

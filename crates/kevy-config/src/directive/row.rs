@@ -58,10 +58,6 @@ impl Directive {
 
     pub(crate) fn set(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
         match self.name {
-            // Warnings cannot be turned off, so `nothing` means `warning`.
-            "loglevel" if text.eq_ignore_ascii_case("nothing") => {
-                self.kind.set(settings, "warning")?;
-            }
             "pidfile" if text.is_empty() => settings.server.pidfile = None,
             "logfile" if text.is_empty() => settings.server.logfile = None,
             "unixsocket" if text.is_empty() => settings.server.unixsocket = None,

@@ -269,6 +269,29 @@ pub(super) static ROWS: &[Directive] = &[
     },
     Directive {
         section: "server",
+        key: "disabled_commands",
+        name: "disabled-commands",
+        kind: Kind::Notation {
+            parse: |settings, text| {
+                let names = text.split_ascii_whitespace().map(str::to_ascii_lowercase);
+                let names: std::collections::BTreeSet<_> = names.collect();
+                if !(names.iter().flat_map(|name| name.bytes()))
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+                {
+                    return Err(crate::value::Invalid::Because("not a list of commands"));
+                }
+                settings.server.disabled_commands = names.into_iter().collect();
+                Ok(())
+            },
+            show: |settings| settings.server.disabled_commands.join(" "),
+            expects: "names of commands, or nothing",
+        },
+        live: Live::Immutable,
+        about: "Commands that are unknown to clients and scripts. `rename-command NAME \"\"` adds one.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
         key: "logfile",
         name: "logfile",
         kind: Kind::Text {

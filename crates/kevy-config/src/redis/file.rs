@@ -81,26 +81,21 @@ pub(crate) fn unquoted(name: &str, value: &str) -> String {
 }
 
 /// The parser state that carries over between lines and included files.
-struct Reading<'a> {
+pub(crate) struct Reading<'a> {
     include: Include<'a>,
     included: usize,
-    /// The save points accumulated from all `save` lines so far.
+    /// The save points accumulated from all `save` lines and flags so far.
     save: String,
 }
 
 impl Draft {
-    /// Applies Redis's defaults, then the `redis.conf`, then the files of `--include`. Without a `redis.conf`, kevy's
-    /// defaults stay: like other flags, `--include` does not change them.
-    pub(crate) fn read_redis_confs(&mut self, inputs: &Inputs, include: Include<'_>) {
+    /// Applies Redis's defaults, then the `redis.conf`, then the file of `KEVY_INCLUDE`. Without a `redis.conf`, kevy's defaults stay.
+    pub(crate) fn read_redis_confs<'a>(
+        &mut self,
+        inputs: &Inputs,
+        include: Include<'a>,
+    ) -> Reading<'a> {
         let file = inputs.file.as_ref().filter(|file| is_redis_conf(file));
-        let name = variable(INCLUDE);
-        let variables = (inputs.environment.iter()).filter(|it| it.0 == name && !it.1.is_empty());
-        let flags = inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
-        let included: Vec<_> = variables
-            .map(|(name, path)| (path, Origin::Environment(name.clone())))
-            .chain(flags.map(|(_, path)| (path, Origin::Flag(format!("--{INCLUDE}")))))
-            .collect();
-        self.settings.launch.has_include_flag = !included.is_empty();
         if file.is_some() {
             self.deferred.has_redis_defaults = true;
             for (name, value) in REDIS_DEFAULTS {
@@ -115,9 +110,28 @@ impl Draft {
         if let Some(file) = file {
             self.read_lines(file, &mut reading);
         }
-        for (path, origin) in included {
-            self.include(path, origin, &mut reading);
+        let name = variable(INCLUDE);
+        for (_, path) in (inputs.environment.iter()).filter(|it| it.0 == name && !it.1.is_empty()) {
+            self.settings.launch.has_include_flag = true;
+            self.include(path, Origin::Environment(name.clone()), &mut reading);
         }
+        reading
+    }
+
+    /// Applies a flag that has the name of a directive. As in Redis, it counts as a further line of the configuration.
+    pub(crate) fn read_directive_flag(
+        &mut self,
+        name: &str,
+        value: &str,
+        reading: &mut Reading<'_>,
+    ) {
+        self.settings.launch.has_include_flag |= name == INCLUDE;
+        self.read_directive(
+            name,
+            &unquoted(name, value),
+            Origin::Flag(format!("--{name}")),
+            reading,
+        );
     }
 
     fn read_lines(&mut self, file: &ConfigFile, reading: &mut Reading<'_>) {
@@ -159,16 +173,25 @@ impl Draft {
                 "give one value, in quotes if it is empty or has spaces",
             );
         }
-        let value = words.join(" ");
+        self.read_directive(name, &words.join(" "), origin, reading);
+    }
+
+    fn read_directive(
+        &mut self,
+        name: &str,
+        value: &str,
+        origin: Origin,
+        reading: &mut Reading<'_>,
+    ) {
         match name {
-            INCLUDE => self.include(&value, origin, reading),
-            "save" => self.add_save_points(&mut reading.save, &value, origin),
-            _ => self.set_by_name(name, &value, origin),
+            INCLUDE => self.include(value, origin, reading),
+            "save" => self.add_save_points(&mut reading.save, value, origin),
+            _ => self.set_by_name(name, value, origin),
         }
     }
 
     /// Adds save points to the `earlier` ones, as Redis does. An empty value clears them.
-    pub(crate) fn add_save_points(&mut self, earlier: &mut String, value: &str, origin: Origin) {
+    fn add_save_points(&mut self, earlier: &mut String, value: &str, origin: Origin) {
         let all = format!(
             "{} {value}",
             if value.is_empty() {
@@ -205,5 +228,42 @@ impl Draft {
                 self.fault(origin, problem, "name a file that exists and can be read");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Configuration;
+
+    fn file(name: &str, text: &str) -> ConfigFile {
+        let (name, text) = (name.into(), text.into());
+        ConfigFile { name, text }
+    }
+
+    #[test]
+    fn flags_count_as_further_lines_of_the_file() {
+        let settings = |flags: &[(&'static str, &str)]| {
+            let inputs = Inputs {
+                file: Some(file("redis.conf", "save 1 2")),
+                flags: (flags.iter().map(|(name, value)| (*name, (*value).into()))).collect(),
+                ..Inputs::default()
+            };
+            let include = |path: &str| Ok(vec![file(path, "hz 50")]);
+            Configuration::resolve(&inputs, 1, &include)
+                .unwrap()
+                .settings
+        };
+        assert_eq!(settings(&[("save", "3 4")]).persistence.save.len(), 2);
+        assert_eq!(
+            settings(&[("save", ""), ("save", "3 4")])
+                .persistence
+                .save
+                .len(),
+            1
+        );
+        let (flag, include) = (("--hz", "77"), ("include", "other.conf"));
+        assert_eq!(settings(&[include, flag]).server.hz, 77);
+        assert_eq!(settings(&[flag, include]).server.hz, 50);
     }
 }

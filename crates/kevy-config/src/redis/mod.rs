@@ -17,7 +17,7 @@ use super::value::Kind;
 use super::{Live, RedisFileChoice, ReplicationRole};
 use crate::directive::row::row_named;
 use crate::rows;
-pub(super) use file::{is_redis_conf, unquoted};
+pub(super) use file::{Reading, is_redis_conf, unquoted};
 pub(super) use ignored::{Ignored, IgnoredValues};
 pub(super) use rewrite::{has_includes, rewritten_conf, with_text};
 
@@ -167,7 +167,21 @@ impl Draft {
                 self.refuse_protection(name, "authentication", origin);
             }
             "loadmodule" => self.load_module(value, origin),
-            "rename-command" => self.refuse_protection(name, "way to hide commands", origin),
+            "rename-command"
+                if let [command] = value.split_ascii_whitespace().collect::<Vec<_>>()[..] =>
+            {
+                let all = format!(
+                    "{} {command}",
+                    self.settings.server.disabled_commands.join(" ")
+                );
+                self.set_by_name("disabled-commands", &all, origin);
+            }
+            "rename-command" => self.fault(
+                origin,
+                "rename-command promises a protection, and kevy cannot give a command another name"
+                    .into(),
+                "give \"\" as the new name to disable the command, or remove this setting",
+            ),
             _ if (CONSTANTS.iter().chain(&UNSUPPORTED))
                 .any(|it| it.name == name && is(it.value)) => {}
             _ if is_for_tls(name) => self.refuse_protection(name, "TLS", origin),

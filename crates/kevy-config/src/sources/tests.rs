@@ -180,7 +180,7 @@ const FILE_FAULTS: [(&str, &str); 15] = [
     ),
     (
         "[server]\nloglevel = \"info\"",
-        "2: [server] loglevel cannot be \"info\"; give one of debug, verbose, notice, warning",
+        "2: [server] loglevel cannot be \"info\"; give one of debug, verbose, notice, warning, nothing",
     ),
     (
         "[persistence]\nappendfsync = \"sometimes\"",

@@ -9,7 +9,8 @@ pub fn reads_clock(command: &Command, args: Args<'_>) -> bool {
     match command.name {
         "set" => args.len() > 4,
         "setex" | "psetex" | "msetex" | "getex" | "hsetex" | "hgetex" | "increx" | "restore"
-        | "restore-asking" | "xadd" | "xreadgroup" | "xclaim" | "xautoclaim" | "xpending" => true,
+        | "restore-asking" | "xadd" | "xreadgroup" | "xclaim" | "xautoclaim" | "xpending"
+        | "xidmprecord" => true,
         name => {
             // The name of a subcommand does not show its container.
             let is = |container: &str| args.at(0).eq_ignore_ascii_case(container.as_bytes());

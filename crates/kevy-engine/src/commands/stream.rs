@@ -1,15 +1,18 @@
 //! Stream commands: adding and removing entries ([`write`], [`delete`]), reading ([`range`],
-//! [`read`]), consumer groups ([`group`]), pending entries ([`pending`], [`claim`]) and
-//! introspection ([`info`]).
+//! [`read`]), consumer groups ([`group`]), pending entries ([`pending`], [`claim`], [`nack`]),
+//! idempotent producers ([`idempotence`]) and introspection ([`info`]).
 
 pub(super) mod claim;
 pub(super) mod delete;
 pub(super) mod group;
 mod id;
+pub(super) mod idempotence;
 pub(super) mod info;
+pub(super) mod nack;
 pub(super) mod pending;
 pub(super) mod range;
 pub(super) mod read;
+pub(super) mod set_id;
 mod wait;
 pub(super) mod write;
 

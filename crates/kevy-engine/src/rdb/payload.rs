@@ -6,12 +6,13 @@
 
 use super::file::FileVersion;
 use super::kind::is_newer;
+use super::primitive::put_bytes;
 use super::unsupported::MODULE_2;
 use super::{Decoded, Encoded, Kind, Reader, decode};
-use super::{Serialized, module};
+use super::{Serialized, module, stream};
 use crate::keyspace::Entry;
-use crate::value::EncodingLimits;
-use crate::value::stream::times::{ACTIVE_TIMES, active_times, restore_active_times};
+use crate::value::stream::times::{ACTIVE_TIMES, active_times};
+use crate::value::{Collection, EncodingLimits, Stream};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use crc_fast::CrcAlgorithm;
@@ -41,15 +42,40 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
     value
 }
 
-/// The `DUMP` payload of an entry: the output of [`Serialized::of`], followed by any active times of
-/// stream consumers.
+/// The `DUMP` payload of an entry: the output of [`Serialized::of`], followed by what that cannot hold of a
+/// stream.
 pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
     let mut encoded = Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms)?;
+    put_extension(&mut encoded.bytes, stream::extension_of(entry));
     if let Some(times) = active_times(entry) {
         encoded.bytes.extend_from_slice(ACTIVE_TIMES);
         encoded.bytes.extend(times);
     }
     Some(encoded.into_payload())
+}
+
+fn put_extension(out: &mut Vec<u8>, extension: Option<Vec<u8>>) {
+    if let Some(extension) = extension {
+        out.extend_from_slice(stream::EXTENSION);
+        put_bytes(out, &extension);
+    }
+}
+
+/// Decodes a value, and applies what [`of`] has appended to it.
+fn decode_with_extras<'a>(
+    kind: Kind,
+    mut reader: Reader<'a>,
+    limits: &EncodingLimits,
+) -> Option<Decoded<'a>> {
+    let mut decoded = decode(kind, &mut reader, limits)?;
+    let mut extension = Cow::default();
+    if let Some(rest) = reader.rest().strip_prefix(stream::EXTENSION) {
+        reader = Reader::new(rest);
+        extension = reader.string()?;
+    }
+    let times = reader.rest().strip_prefix(ACTIVE_TIMES).unwrap_or_default();
+    stream::restore_extras(&mut decoded, &extension, times)?;
+    Some(decoded)
 }
 
 /// The payload without its footer.
@@ -93,8 +119,8 @@ fn open_with_version(payload: &[u8], may_be_newer: bool) -> Result<(&[u8], u16),
 }
 
 /// Decodes a `DUMP` payload. For a collection, also returns a payload for the log that every kevy
-/// release restores identically. As in Redis, bytes after the value are ignored, except for the
-/// consumer times that [`of`] appends.
+/// release restores identically. As in Redis, bytes after the value are ignored, except for
+/// those that [`of`] appends.
 pub(crate) fn restore<'a>(
     payload: &'a [u8],
     limits: &EncodingLimits,
@@ -110,20 +136,19 @@ pub(crate) fn restore<'a>(
         .byte()
         .and_then(|byte| Kind::in_version(byte, version));
     let kind = kind.ok_or(BAD_FORMAT)?;
-    let mut decoded = decode(kind, &mut reader, limits).ok_or(BAD_FORMAT)?;
-    if let (Decoded::Collection(value), Some(times)) =
-        (&mut decoded, reader.rest().strip_prefix(ACTIVE_TIMES))
-    {
-        restore_active_times(value, times);
-    }
+    let decoded = decode_with_extras(kind, reader, limits).ok_or(BAD_FORMAT)?;
     match &decoded {
         Decoded::Collection(value) if !kind.may_be_logged() => {
             // Older kevy releases could not read this RDB type from the log, so re-encode the value with an older type.
             // Then decode it again and return that copy: encoding may reorder fields, and the stored value must equal
             // the one that a log replay produces.
-            let older = Encoded::for_log(value).ok_or(BAD_FORMAT)?;
+            let mut older = Encoded::for_log(value).ok_or(BAD_FORMAT)?;
+            put_extension(
+                &mut older.bytes,
+                Stream::view(value).and_then(stream::extension),
+            );
             let Some(Decoded::Collection(value)) =
-                decode(older.kind, &mut Reader::new(&older.bytes), limits)
+                decode_with_extras(older.kind, Reader::new(&older.bytes), limits)
             else {
                 return Err(BAD_FORMAT);
             };

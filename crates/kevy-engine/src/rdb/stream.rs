@@ -11,14 +11,29 @@
 //! ```
 //!
 //! An id is encoded as two RDB lengths, except that `[id: 16]` means 16 big-endian bytes.
+//!
+//! kevy writes kinds 2 and 3, which older servers can read. There, released entries belong to a consumer with the empty name, and the rest
+//! is in an [`extension`] that Redis ignores:
+//!
+//! ```text
+//! extension = ([1 if that consumer is made up, else 0] released).. for each group, then [0] or [1] producers
+//! ```
 
 use super::primitive::{Reader, put_bytes, put_length, put_string};
-use super::{Kind, listpack};
+use super::{Decoded, Kind, listpack};
+use crate::keyspace::{Entry, Value};
+use crate::value::Collection;
 use crate::value::Stream;
-use crate::value::stream::{Block, Entries, Group, Pending, StreamId};
+use crate::value::stream::producers::Counts;
+use crate::value::stream::times::restore_active_times;
+use crate::value::stream::{
+    Block, Consumer, Entries, Group, Pending, Producers, Retention, StreamId,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+/// The label of an [`extension`]. In an RDB file it names an auxiliary field before the key; in a `DUMP` payload it follows the value.
+pub(super) const EXTENSION: &[u8] = b"kevy-stream";
 /// The entries-read value that means unknown.
 const UNKNOWN: u64 = u64::MAX;
 /// Bytes of an id in big endian order.
@@ -53,24 +68,125 @@ pub(super) fn decode(kind: Kind, reader: &mut Reader<'_>) -> Option<Stream> {
         }
     }
     if kind.stream_format() >= Some(4) {
-        skip_producers(reader)?;
+        let producers = producers(reader)?;
+        // Redis writes the defaults for every stream.
+        let is_unused = producers.counts == Counts::default() && producers.iter().next().is_none();
+        if !is_unused || producers.retention() != Retention::DEFAULT {
+            stream.set_producers(producers);
+        }
     }
     Some(stream)
 }
 
-/// Skips a stream's idempotent producers (`XADD .. IDMP`), which kevy does not support.
-fn skip_producers(reader: &mut Reader<'_>) -> Option<()> {
-    reader.length()?;
-    reader.length()?;
+fn producers(reader: &mut Reader<'_>) -> Option<Producers> {
+    let mut within = |range: core::ops::RangeInclusive<usize>| {
+        let number = usize::try_from(reader.length()?).ok()?;
+        range.contains(&number).then_some(number)
+    };
+    let (seconds, ids) = (within(Retention::SECONDS)?, within(Retention::IDS)?);
+    let mut producers = Producers::new(Retention { seconds, ids });
     for _ in 0..reader.length()? {
-        reader.string()?;
+        let name = reader.string()?;
         for _ in 0..reader.length()? {
-            reader.string()?;
-            id(reader)?;
+            let message = reader.string()?;
+            if name.is_empty() || message.is_empty() {
+                return None;
+            }
+            producers.record(&name, &message, id(reader)?);
         }
     }
-    reader.length()?;
-    reader.length().map(drop)
+    let (added, duplicates) = (number(reader)?, number(reader)?);
+    producers.counts = Counts { added, duplicates };
+    Some(producers)
+}
+
+fn put_producers(out: &mut Vec<u8>, producers: &Producers) {
+    put_length(out, producers.retention().seconds as u64);
+    put_length(out, producers.retention().ids as u64);
+    put_length(out, producers.iter().count() as u64);
+    for (name, messages) in producers.iter() {
+        put_string(out, name);
+        put_length(out, messages.clone().count() as u64);
+        for (message, entry) in messages {
+            put_string(out, message);
+            put_id(out, entry);
+        }
+    }
+    put_length(out, producers.counts.added.cast_unsigned());
+    put_length(out, producers.counts.duplicates.cast_unsigned());
+}
+
+/// The [`extension`] of an entry that is a stream.
+#[inline]
+pub(super) fn extension_of(entry: &Entry) -> Option<Vec<u8>> {
+    match entry {
+        Entry::Object(object) => extension(object.collection::<Stream>()?),
+        Entry::String(_) => None,
+    }
+}
+
+/// Encodes the released entries and the producers of a stream, if it has any.
+pub(super) fn extension(stream: &Stream) -> Option<Vec<u8>> {
+    if stream.producers().is_none() && stream.groups().all(|(_, group)| group.released_len() == 0) {
+        return None;
+    }
+    let mut out = Vec::new();
+    for (_, group) in stream.groups() {
+        put_length(&mut out, needs_stand_in(group).into());
+        put_ids(
+            &mut out,
+            group.released_len(),
+            group.released_ids().into_iter(),
+        );
+    }
+    put_length(&mut out, stream.producers().is_some().into());
+    if let Some(producers) = stream.producers() {
+        put_producers(&mut out, producers);
+    }
+    Some(out)
+}
+
+/// Gives a stream the [`extension`] and the consumers' active times that it was written with, either of which may be empty. Returns `None`
+/// if the extension is damaged.
+#[inline]
+pub(super) fn restore_extras(
+    decoded: &mut Decoded<'_>,
+    extension: &[u8],
+    times: &[u8],
+) -> Option<()> {
+    if let Decoded::Collection(value) = decoded {
+        if !extension.is_empty() {
+            extend(value, extension)?;
+        }
+        if !times.is_empty() {
+            restore_active_times(value, times);
+        }
+    }
+    Some(())
+}
+
+fn extend(value: &mut Value, extension: &[u8]) -> Option<()> {
+    let (stream, reader) = (Stream::view_mut(value)?, &mut Reader::new(extension));
+    let names: Vec<_> = stream.groups().map(|(name, _)| name.to_vec()).collect();
+    for name in names {
+        stream.edit_group(&name, |_, group| {
+            let has_stand_in = reader.length()? == 1;
+            for _ in 0..reader.length()? {
+                let id = StreamId::from_be_bytes(reader.array()?);
+                group.assign_to_nobody(id, group.pending(id)?.deliveries);
+            }
+            (!has_stand_in || group.remove_consumer(b"")? == 0).then_some(())
+        })??;
+    }
+    if reader.length()? == 1 {
+        stream.set_producers(producers(reader)?);
+    }
+    Some(())
+}
+
+/// Whether a consumer must be made up for the group's released entries.
+fn needs_stand_in(group: &Group) -> bool {
+    group.released_len() > 0 && group.find(b"").is_none()
 }
 
 fn node(reader: &mut Reader<'_>) -> Option<(StreamId, Block)> {
@@ -207,19 +323,31 @@ fn put_group(out: &mut Vec<u8>, group: &Group, kind: Kind) {
     put_length(out, group.pending_len() as u64);
     for (id, pending) in group.pending_range(StreamId::MIN, StreamId::MAX) {
         out.extend_from_slice(&id.to_be_bytes());
-        out.extend_from_slice(&pending.delivered_ms.to_le_bytes());
+        out.extend_from_slice(&pending.time_ms().to_le_bytes());
         put_length(out, pending.deliveries.cast_unsigned());
     }
-    put_length(out, group.consumers_len() as u64);
-    for consumer in group.consumers() {
-        put_string(out, consumer.name());
-        out.extend_from_slice(&consumer.seen_ms.to_le_bytes());
+    let stand_in = needs_stand_in(group).then_some(None);
+    put_length(out, (group.consumers_len() + stand_in.iter().len()) as u64);
+    for consumer in stand_in.into_iter().chain(group.consumers().map(Some)) {
+        let name = consumer.map_or(&[][..], Consumer::name);
+        put_string(out, name);
+        out.extend_from_slice(&consumer.map_or(0, |it| it.seen_ms).to_le_bytes());
         if kind == Kind::Stream3 {
-            out.extend_from_slice(&consumer.active_ms.unwrap_or(-1).to_le_bytes());
+            let active_ms = consumer.and_then(|it| it.active_ms);
+            out.extend_from_slice(&active_ms.unwrap_or(-1).to_le_bytes());
         }
-        put_length(out, consumer.pending_len() as u64);
-        for id in consumer.pending_ids() {
-            out.extend_from_slice(&id.to_be_bytes());
-        }
+        let released = if name.is_empty() {
+            group.released_ids()
+        } else {
+            Vec::new()
+        };
+        let count = consumer.map_or(0, Consumer::pending_len) + released.len();
+        let own = consumer.into_iter().flat_map(Consumer::pending_ids);
+        put_ids(out, count, own.chain(released));
     }
+}
+
+fn put_ids(out: &mut Vec<u8>, count: usize, ids: impl Iterator<Item = StreamId>) {
+    put_length(out, count as u64);
+    ids.for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
 }

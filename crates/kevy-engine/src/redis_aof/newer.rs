@@ -6,13 +6,11 @@ use crate::number::parse_i64;
 use crate::rdb::UnsupportedType;
 use crate::types::ModuleType;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Entries, Group, Progress, Stream, StreamId};
+use crate::value::stream::{Progress, Stream, StreamId};
 use crate::{Effects, Keyspace};
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-use core::ops::Range;
-use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
 
 /// The write commands of each built-in Redis type that kevy lacks.
@@ -55,40 +53,6 @@ pub fn unsupported_type(args: Args<'_>) -> Option<String> {
         .into_iter()
         .find(writes)
         .map(|(kind, _)| kind.to_owned())
-}
-
-/// Finds the argument range of an `XADD`'s `IDMP producer id` or `IDMPAUTO producer` option. Also returns the entry's id.
-fn producer_of(args: Args<'_>) -> Option<(Range<usize>, &[u8])> {
-    if !is(args.at(0), "XADD") {
-        return None;
-    }
-    let (mut at, mut producer) = (2, None);
-    loop {
-        at += match &args.get(at)?.to_ascii_uppercase()[..] {
-            b"IDMP" => producer.insert(at..at + 3).len(),
-            b"IDMPAUTO" => producer.insert(at..at + 2).len(),
-            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
-            b"MAXLEN" | b"MINID" if matches!(args.get(at + 1)?, b"=" | b"~") => 3,
-            b"MAXLEN" | b"MINID" | b"LIMIT" => 2,
-            _ => return Some((producer?, args.at(at))),
-        };
-    }
-}
-
-/// Whether the command is a duplicate idempotent `XADD`, which added nothing. Redis propagates it
-/// with the id `*`.
-pub fn is_repeated_entry(args: Args<'_>) -> bool {
-    producer_of(args).is_some_and(|(_, id)| id == b"*")
-}
-
-/// Removes the `IDMP` or `IDMPAUTO` option from an `XADD`. Returns `None` if it has neither.
-pub fn without_producer(args: Args<'_>) -> Option<RequestBuffer> {
-    let (producer, _) = producer_of(args)?;
-    let words = args
-        .iter()
-        .take(producer.start)
-        .chain(args.iter().skip(producer.end));
-    Some(RequestBuffer::from_slices(words))
 }
 
 /// Whether the command is the `XCLAIM` that Redis 7.0 propagates for each entry that `XREADGROUP`
@@ -156,110 +120,4 @@ fn id_of(text: &str) -> Option<StreamId> {
     let (ms, seq) = text.split_once('-').unwrap_or((text, "0"));
     let (ms, seq) = (ms.parse().ok()?, seq.parse().ok()?);
     Some(StreamId { ms, seq })
-}
-
-/// Carries out `XNACK key group SILENT|FAIL|FATAL IDS count id.. [RETRYCOUNT count] [FORCE]`.
-///
-/// # Errors
-/// The request is malformed, or there is no such group.
-pub fn xnack(
-    keyspace: &mut Keyspace,
-    now: Now,
-    args: Args<'_>,
-    effects: &mut Effects,
-) -> Result<(), ErrorReply> {
-    let nack = Nack::parse(args).ok_or(ErrorReply::Syntax)?;
-    let release = |stream: &mut Stream, _: &EncodingLimits| {
-        stream.edit_group(args.at(2), |entries, group| nack.run(entries, group))
-    };
-    let (key, group) = (args.at(1), args.at(2));
-    let released = keyspace.edit(key, now, effects, release)?.flatten();
-    let released = released.ok_or(ErrorReply::text("NOGROUP No such key or consumer group"))?;
-    if released.iter().any(|one| one.is_deleted) {
-        // `XNACK` is normally logged as one `XCLAIM` per entry. But `XCLAIM` drops a pending entry that was deleted
-        // from the stream, so in that case log the whole stream instead.
-        if let Some(entry) = keyspace.held(key) {
-            entry.emit_effects(effects);
-        }
-        return Ok(());
-    }
-    for Released { id, deliveries, .. } in released {
-        let (id, count) = (id.text(), deliveries.to_string());
-        let head: [&[u8]; 6] = [b"XCLAIM", key, group, b"", b"0", id.as_bytes()];
-        let tail: [&[u8]; 6] = [
-            b"TIME",
-            b"0",
-            b"RETRYCOUNT",
-            count.as_bytes(),
-            b"FORCE",
-            b"JUSTID",
-        ];
-        effects.emit_with_tail(&head, tail);
-    }
-    Ok(())
-}
-
-/// A pending entry that `XNACK` has released for any consumer to claim.
-struct Released {
-    id: StreamId,
-    deliveries: i64,
-    is_deleted: bool,
-}
-
-#[derive(Debug, Default)]
-struct Nack {
-    ids: Vec<StreamId>,
-    /// The delivery count to give each released entry, from `RETRYCOUNT` or `FATAL`. With `None`, it follows from the
-    /// entry's current count.
-    deliveries: Option<i64>,
-    /// `SILENT`: the delivery count is decremented.
-    is_silent: bool,
-    force: bool,
-}
-
-impl Nack {
-    fn parse(args: Args<'_>) -> Option<Self> {
-        let mode = args.get(3)?;
-        let mut nack = Self {
-            deliveries: is(mode, "FATAL").then_some(i64::MAX),
-            is_silent: is(mode, "SILENT"),
-            ..Self::default()
-        };
-        let mut words = args.iter().skip(4).map(String::from_utf8_lossy);
-        while let Some(word) = words.next() {
-            match &*word.to_ascii_uppercase() {
-                "FORCE" => nack.force = true,
-                "RETRYCOUNT" => {
-                    nack.deliveries = Some(words.next()?.parse().ok().filter(|count| *count >= 0)?);
-                }
-                "IDS" => {
-                    for _ in 0..words.next()?.parse::<usize>().ok()? {
-                        nack.ids.push(id_of(&words.next()?)?);
-                    }
-                }
-                _ => return None,
-            }
-        }
-        Some(nack)
-    }
-
-    fn run(&self, entries: &Entries, group: &mut Group) -> Vec<Released> {
-        let mut released = Vec::new();
-        for &id in &self.ids {
-            let before = match group.pending(id) {
-                Some(pending) => pending.deliveries,
-                None if self.force && entries.get(id).is_some() => 0,
-                None => continue,
-            };
-            let counted = (before - i64::from(self.is_silent)).max(0);
-            let deliveries = self.deliveries.unwrap_or(counted);
-            group.assign_to_nobody(id, deliveries);
-            released.push(Released {
-                id,
-                deliveries,
-                is_deleted: entries.get(id).is_none(),
-            });
-        }
-        released
-    }
 }

@@ -22,6 +22,7 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
         return Err(ErrorReply::text("Cannot create index on db != 0"));
     }
     let is_replayed = cx.keyspace.is_replaying();
+    let mut skips_scan = false;
     let effect = cx.keyspace.with_catalog(|catalog, keyspace| {
         if catalog.has_index(args.at(1)) {
             return Err(INDEX_EXISTS);
@@ -31,19 +32,23 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
         if !is_replayed {
             Definition::check_request(args)?;
         }
-        let (definition, synonyms) = Definition::parse(args)?;
+        let (definition, synonyms) = Definition::parse_creation(args, &mut skips_scan)?;
         if !is_replayed {
             definition.check_size(synonyms.text_bytes())?;
         }
         let effect = definition.to_command(&synonyms);
         catalog.add(definition, synonyms);
-        // While a log is replayed, the build waits, so that no key is indexed twice.
-        if !is_replayed {
+        if skips_scan {
+            catalog.change(args.at(1), Maintained::link);
+        } else if !is_replayed {
+            // While a log is replayed, the build waits, so that no key is indexed twice.
             catalog.advance(args.at(1), keyspace);
         }
         Ok(effect)
     })?;
-    emit(cx, "FT.CREATE", effect.args().skip(1).iter());
+    let skip = skips_scan.then_some(&b"SKIPINITIALSCAN"[..]);
+    let words = [args.at(1)].into_iter().chain(skip);
+    emit(cx, "FT.CREATE", words.chain(effect.args().skip(2).iter()));
     cx.reply.ok();
     Ok(())
 }

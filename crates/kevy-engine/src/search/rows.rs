@@ -155,6 +155,15 @@ pub(crate) const COMMANDS: &[Command] = &[
         ..QUERIES
     },
     Command {
+        name: "ft.hybrid",
+        arity: -7,
+        since: "8.4.0",
+        cost: Cost::Query,
+        summary: "Combines the best matches of a query with the nearest vectors.",
+        syntax: "index SEARCH=query [search-option]+ VSIM=field vector [option]+",
+        ..QUERIES
+    },
+    Command {
         name: "ft.cursor",
         arity: -4,
         since: "1.1.0",

@@ -124,6 +124,8 @@ pub struct EncodingLimits {
     pub stream_node_max_bytes: usize,
     /// `stream-node-max-entries`.
     pub stream_node_max_entries: usize,
+    /// `stream-idmp-duration` and `stream-idmp-maxsize`.
+    pub stream_retention: stream::Retention,
     /// What the hash functions of large values are seeded with: the keyspace sets it to its own seed.
     pub hash_seed: u64,
 }
@@ -142,6 +144,7 @@ impl Default for EncodingLimits {
             hll_sparse_max_bytes: 3000,
             stream_node_max_bytes: 4096,
             stream_node_max_entries: 100,
+            stream_retention: stream::Retention::DEFAULT,
             hash_seed: 0,
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! * [`Entries`]: the log itself, in blocks of packed entries.
 //! * [`Group`]: how far a group has read, and what is pending for whom.
+//! * [`producers`]: what idempotent producers have added recently.
 //!
 //! A stream continues to exist when it is empty, and keeps its last id, its counters and its
 //! groups.
@@ -12,6 +13,7 @@ mod entries;
 mod group;
 mod id;
 mod pending_capture;
+pub(crate) mod producers;
 mod radix;
 mod rebuild;
 pub(crate) mod times;
@@ -24,7 +26,9 @@ pub use group::Group;
 pub(crate) use group::{Consumer, ConsumerNumber, Pending};
 pub(crate) use id::IdText;
 pub use id::StreamId;
-pub(crate) use rebuild::Progress;
+pub(crate) use producers::Producers;
+pub use producers::Retention;
+pub(crate) use rebuild::{Progress, emit_release};
 
 use super::Collection;
 use crate::Effects;
@@ -47,6 +51,8 @@ pub struct Stream {
     entries: Entries,
     groups: Groups,
     group_bytes: usize,
+    /// `None` until the stream gets an idempotent producer or a retention of its own.
+    producers: Option<Box<Producers>>,
 }
 
 impl Stream {
@@ -66,6 +72,27 @@ impl Stream {
     /// The entries, to be changed.
     pub fn entries_mut(&mut self) -> &mut Entries {
         &mut self.entries
+    }
+
+    pub(crate) fn producers(&self) -> Option<&Producers> {
+        self.producers.as_deref()
+    }
+
+    /// The producers, which get the retention `default` if the stream has had none.
+    pub(crate) fn producers_or(&mut self, default: Retention) -> &mut Producers {
+        (self.producers).get_or_insert_with(|| Box::new(Producers::new(default)))
+    }
+
+    pub(crate) fn set_producers(&mut self, producers: Producers) {
+        self.producers = Some(Box::new(producers));
+    }
+
+    /// Frees some of the producers' expired message ids.
+    #[inline]
+    pub(crate) fn free_expired_messages(&mut self, now_ms: u64) {
+        if let Some(producers) = &mut self.producers {
+            producers.free_expired(now_ms);
+        }
     }
 
     /// The groups, by name.
@@ -159,6 +186,10 @@ impl Stream {
         self.groups
             .iter_mut()
             .for_each(|(_, group)| group.relocate(mover));
+        if let Some(producers) = &mut self.producers {
+            mover.part(|mover| mover.move_box(producers));
+            producers.relocate(mover);
+        }
     }
 
     /// `XSETID`: sets the stream's last id, and optionally its entries-added counter and highest
@@ -296,6 +327,7 @@ impl Collection for Stream {
             + self.entries.heap_bytes()
             + self.group_bytes
             + self.groups.heap_bytes()
+            + self.producers().map_or(0, Producers::heap_bytes)
     }
 
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects) {

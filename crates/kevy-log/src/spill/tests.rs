@@ -152,19 +152,18 @@ fn memory_stays_near_the_ceiling_while_keys_are_added_grown_and_renamed() {
 
 #[test]
 fn a_queue_gives_its_batches_in_order_from_the_file_and_from_memory() {
-    let mut queue = SpillQueue::new(file(100_000));
+    let mut queue = kevy_engine::spill::SpillQueue::new(file(100_000));
     let batch = |number: u64| {
-        let mut effects = Effects::on();
-        (0..=number % 3).for_each(|_| effects.emit(&[b"DEL", &[number as u8; 500]]));
-        effects
+        (
+            [number, 7],
+            vec![number as u8; 500 * (1 + number as usize % 3)],
+        )
     };
-    (0..200).for_each(|number| queue.push(number, batch(number).encoded()));
+    (0..200)
+        .map(batch)
+        .for_each(|(words, bytes)| queue.push(words, &bytes));
     for number in 0..200 {
-        let (tag, requests) = queue.pop().unwrap().unwrap();
-        assert_eq!(
-            (tag, requests.bytes()),
-            (number, batch(number).encoded().bytes())
-        );
+        assert_eq!(queue.pop(), Ok(Some(batch(number))));
     }
     assert!(queue.pop().unwrap().is_none());
 }

@@ -135,8 +135,15 @@ struct Lifecycle {
 impl Shard {
     /// Creates a shard without keys or sessions. `memory` is the group state from the data directory.
     pub fn create(config: crate::base::ShardConfig, memory: &GroupMemory) -> Self {
-        let (env, commands) = (Env::new(config, memory), CommandTable::new());
+        let commands = CommandTable::without(&config.settings.server.disabled_commands);
+        let env = Env::new(config, memory);
         let (config, is_first) = (env.config(), env.id() == ShardId(0));
+        for name in &config.settings.server.disabled_commands {
+            // This is no error, since a file for Redis may name commands that kevy lacks.
+            if is_first && CommandTable::new().position(name.as_bytes()).is_none() {
+                tracing::warn!("There is no command {name} to disable. Check its spelling");
+            }
+        }
         let mut shard = Self {
             metrics: Metrics::new(env.now(), commands.speeds()),
             stores: Stores::new(config),

@@ -98,6 +98,11 @@ impl Definition {
     ///
     /// The size is not limited here, since what is stored must load. A client's request must pass [`Definition::check_size`].
     pub fn parse(args: Args<'_>) -> Result<(Self, Synonyms)> {
+        Self::parse_creation(args, &mut false)
+    }
+
+    /// Like [`Definition::parse`], but also tells whether the request has `SKIPINITIALSCAN`, which is no part of the definition.
+    pub fn parse_creation(args: Args<'_>, skips_scan: &mut bool) -> Result<(Self, Synonyms)> {
         let (mut words, mut synonyms) = (Words::new(args, 1), Synonyms::default());
         let mut definition = Self {
             name: words.value("FT.CREATE")?.to_vec(),
@@ -109,8 +114,8 @@ impl Definition {
                 synonyms.add(words.value("SYNONYMS")?, words.list("SYNONYMS")?);
                 continue;
             }
-            // Existing keys are indexed anyway. Otherwise results would change with each restart or full sync, which index all keys.
             if words.accept("SKIPINITIALSCAN") {
+                *skips_scan = true;
                 continue;
             }
             let before = words;

@@ -6,7 +6,7 @@ use super::{Index, Slot, Statistics};
 use crate::Result;
 use crate::content::Env;
 use crate::meter::Meter;
-use crate::request::{Part, Request};
+use crate::request::{Hybrid, Part, Request};
 use roaring::RoaringBitmap;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ impl Index {
         env: &Env<'_>,
         statistics: &mut Statistics,
     ) -> Result<()> {
+        let request = request.hybrid().map_or(request, |it| &it.searches()[0]);
         let meter = request.meter(env.is_late);
         for (_, slot) in self.layers_for(request) {
             let selector = Selector::new(&slot.layer, request, None, &meter);
@@ -72,6 +73,11 @@ impl Index {
 
     /// Like [`Index::search`], but reads no document. The part may therefore not be [ranked](Part::is_ranked) yet.
     pub fn find(&self, request: &Request, statistics: &Statistics, env: &Env<'_>) -> Result<Part> {
+        if let Some(hybrid) = request.hybrid() {
+            let [text, vector] =
+                (hybrid.searches().each_ref()).map(|it| self.find(it, statistics, env));
+            return Ok(Hybrid::unite([text?, vector?]));
+        }
         let (meter, mut part) = (request.meter(env.is_late), Part::default());
         for (position, slot) in self.layers_for(request) {
             let selector = Selector::new(&slot.layer, request, Some(statistics), &meter);

@@ -41,6 +41,11 @@ impl Request {
         first.then(a.distance.total_cmp(&b.distance))
     }
 
+    /// Whether the shards know which of their matches are hits. For `KNN` and `FT.HYBRID`, only the merge does.
+    fn is_arranged_by_shards(&self) -> bool {
+        self.query.neighbours.is_none() && self.hybrid.is_none()
+    }
+
     /// Whether some hits of `part` still need fields of their documents.
     pub fn lacks_rows(&self, part: &Part) -> bool {
         part.loaded < part.hits.len() && self.projection.reads_content()
@@ -57,8 +62,7 @@ impl Request {
         } else {
             None
         };
-        if self.page == (0..usize::MAX) && self.query.neighbours.is_none() && first_batch.is_none()
-        {
+        if self.page == (0..usize::MAX) && self.is_arranged_by_shards() && first_batch.is_none() {
             return Ok(());
         }
         let mut hits = self.take_page(parts, &self.meter(is_late))?;
@@ -85,6 +89,9 @@ impl Request {
                     .map(|hit| Hit { shard, ..hit }),
             );
             part.is_trimmed = true;
+        }
+        if let Some(hybrid) = &self.hybrid {
+            return hybrid.fuse(&mut hits, meter).map(|()| hits);
         }
         if let Some(count) = self.query.neighbours.filter(|count| *count < hits.len()) {
             hits.select_nth_unstable_by(count, |a, b| {
@@ -149,6 +156,7 @@ impl Request {
                 projection,
             },
             Command::Aggregate(pipeline) => {
+                let total = self.hybrid().map_or(total, |_| hits.len());
                 self.aggregate_parts(pipeline, (parts, hits, total), &meter)?
             }
             Command::Explain(query) => Body::Text(query.explain(&self.definition, &meter)?),
@@ -196,7 +204,10 @@ impl Request {
             let mut list = Vec::with_capacity(hits.len());
             for (position, hit) in hits.into_iter().enumerate() {
                 meter.allocate(size_of::<(usize, crate::row::Row)>())?;
-                let row = hit.row.map(|row| *row).unwrap_or_default();
+                let mut row = hit.row.map(|row| *row).unwrap_or_default();
+                if let Some(hybrid) = &self.hybrid {
+                    hybrid.show_scores(&hit.rank, &mut row.values);
+                }
                 if has_members {
                     let measures = self
                         .projection
@@ -206,7 +217,7 @@ impl Request {
                 }
                 list.push((position, row));
             }
-            pipeline.finish_hits(Rows { list, total }, self.query.neighbours.is_none(), meter)?
+            pipeline.finish_hits(Rows { list, total }, self.is_arranged_by_shards(), meter)?
         };
         let continuation = (pipeline.cursor().zip(self.text.clone())).map(|(options, text)| {
             // Only the first batch of documents stays loaded.
@@ -241,6 +252,9 @@ impl Request {
             rows: rows.list.into_iter().map(|(_, row)| row).collect(),
             projection: Arc::clone(pipeline.output()),
         };
-        Ok(Body::Table(table, continuation))
+        Ok(match self.hybrid {
+            Some(_) => Body::Fused(table),
+            None => Body::Table(table, continuation),
+        })
     }
 }

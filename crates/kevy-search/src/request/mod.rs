@@ -1,12 +1,14 @@
 //! A parsed command that reads an index.
 
 mod excerpts;
+mod hybrid;
 mod merge;
 mod options;
 mod part;
 mod search;
 mod spelling;
 
+pub(crate) use hybrid::Hybrid;
 pub use part::Part;
 pub(crate) use part::{Hit, Rank};
 pub(crate) use search::{Layout, Order, SortKey};
@@ -84,13 +86,15 @@ pub struct Request {
     account: Arc<Account>,
     /// Set if the request wants a cursor.
     text: Option<Arc<RequestText>>,
+    /// The searches of `FT.HYBRID`, which take the place of `query`.
+    hybrid: Option<Box<Hybrid>>,
 }
 
 /// What it takes to parse a request again.
 pub(crate) type RequestText = (RequestBuffer, Defaults);
 
 impl Request {
-    /// Parses `FT.SEARCH`, `FT.AGGREGATE`, `FT.EXPLAIN`, `FT.TAGVALS`, `FT.SPELLCHECK`, `FT.GET` or `FT.MGET`.
+    /// Parses `FT.SEARCH`, `FT.AGGREGATE`, `FT.HYBRID`, `FT.EXPLAIN`, `FT.TAGVALS`, `FT.SPELLCHECK`, `FT.GET` or `FT.MGET`.
     pub fn parse(
         (definition, synonyms): (&Arc<Definition>, &Synonyms),
         args: Args<'_>,
@@ -108,6 +112,7 @@ impl Request {
                     .then(|| Arc::new((RequestBuffer::from_args(args), *defaults)));
                 Ok(request)
             }
+            b"FT.HYBRID" => hybrid::parse(options, words),
             b"FT.EXPLAIN" => {
                 let search = search::parse(options, words)?;
                 Ok(Self {
@@ -225,7 +230,16 @@ impl Request {
     /// Whether the query searches a field that `FT.ALTER` has added, and that is not indexed for all keys yet.
     pub fn needs_unready_field(&self) -> bool {
         let ready = self.definition.ready_fields();
-        ready < self.definition.fields().len() && self.query.searches_from(ready)
+        let mut searches = self
+            .hybrid
+            .iter()
+            .flat_map(|it| it.searches())
+            .chain([self]);
+        ready < self.definition.fields().len() && searches.any(|it| it.query.searches_from(ready))
+    }
+
+    pub(crate) fn hybrid(&self) -> Option<&Hybrid> {
+        self.hybrid.as_deref()
     }
 
     /// Whether any step may need the documents, and not only the index.
@@ -278,7 +292,7 @@ impl Request {
     }
 
     pub fn needs_statistics(&self) -> bool {
-        self.scorer.is_some()
+        self.scorer.is_some() || self.hybrid.is_some()
     }
 
     pub fn definition(&self) -> &Arc<Definition> {

@@ -120,6 +120,11 @@ impl<'a> Options<'a> {
         Ok(true)
     }
 
+    /// Makes dialect 2 the default, unless a later one is.
+    pub(super) fn use_modern_dialect(&mut self) {
+        self.context.dialect = self.context.dialect.max(2);
+    }
+
     pub(super) fn definition(&self) -> &'a Definition {
         self.definition
     }
@@ -175,6 +180,7 @@ impl<'a> Options<'a> {
             timeout_ms: self.timeout_ms,
             streamed: None,
             text: None,
+            hybrid: None,
             account: Arc::new(Account::new(self.pool)),
         }
     }

@@ -312,6 +312,15 @@ fn check_facets(hosts: &[Stores; 2], query: &str, found: &[(&String, &Document)]
     );
     assert_eq!(run(hosts, &line), list(groups.len(), rows), "{line}");
     // These have no simple model, but must not depend on the number of shards.
+    for fusion in ["RRF 2 WINDOW 3", "LINEAR 4 ALPHA 0.5 WINDOW 7"] {
+        let search = format!(
+            "SEARCH '{query}' YIELD_SCORE_AS words VSIM @v $v KNN 4 K 5 EF_RUNTIME 1000 FILTER '@n:[0 5]'"
+        );
+        run(
+            hosts,
+            &format!("FT.HYBRID i {search} COMBINE {fusion} LOAD 2 @__key @n PARAMS 2 v f32:1,2"),
+        );
+    }
     run(
         hosts,
         &format!(

@@ -7,13 +7,7 @@ use kevy_node::Handler;
 use kevy_proto::resp::Args;
 
 /// AOF commands that are skipped, because they affect no state that kevy stores.
-const NOT_KEPT: [&[u8]; 5] = [
-    b"SCRIPT",
-    b"PUBLISH",
-    b"SPUBLISH",
-    b"XCFGSET",
-    b"XIDMPRECORD",
-];
+const NOT_KEPT: [&[u8]; 3] = [b"SCRIPT", b"PUBLISH", b"SPUBLISH"];
 
 impl Loader {
     /// Whether the command moves keys between databases, of which `--database` imports only one.
@@ -67,22 +61,12 @@ impl Loader {
             return Ok(());
         }
         self.fetch_if_inspected(args)?;
-        if is(b"XNACK") {
-            self.report.requests += 1;
-            return newer::xnack(&mut self.keyspace, self.now, args, &mut self.effects)
-                .map_err(Refusal::Reply);
-        }
         if newer::is_delivery(args) {
             newer::count_delivery(&mut self.keyspace, self.now, args, &mut self.effects);
         }
-        let limited = || {
-            newer::with_entries_read_limited(&self.keyspace, args)
-                .filter(|_| self.limits_entries_read)
-        };
-        match newer::without_producer(args).or_else(limited) {
-            Some(_) if newer::is_repeated_entry(args) => Ok(()),
-            Some(plain) => self.run(plain.args()),
-            None => self.run(args),
+        match newer::with_entries_read_limited(&self.keyspace, args) {
+            Some(limited) if self.limits_entries_read => self.run(limited.args()),
+            Some(_) | None => self.run(args),
         }
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 /// Whether the importer looks at the key of a command, or at its result, so that it cannot run later.
 fn is_inspected(args: Args<'_>) -> bool {
     let name = args.at(0).to_ascii_uppercase();
-    name.starts_with(b"JSON.") || matches!(&name[..], b"XNACK" | b"XCLAIM" | b"XGROUP")
+    name.starts_with(b"JSON.") || matches!(&name[..], b"XCLAIM" | b"XGROUP")
 }
 
 impl Loader {

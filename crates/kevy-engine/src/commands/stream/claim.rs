@@ -102,15 +102,9 @@ impl<'a> Claim<'a> {
             return Outcome::Gone;
         }
         let before = match pending {
-            Some(pending) => {
-                let idle_ms = self.now_ms.saturating_sub(pending.delivered_ms);
-                if self.min_idle_ms > 0 && idle_ms < self.min_idle_ms {
-                    return Outcome::Left;
-                }
-                pending.deliveries
-            }
+            Some(pending) if pending.is_idle(self.min_idle_ms, self.now_ms) => pending.deliveries,
             None if self.force => 1,
-            None => return Outcome::Left,
+            Some(_) | None => return Outcome::Left,
         };
         let deliveries = match self.deliveries {
             Some(deliveries) => deliveries,

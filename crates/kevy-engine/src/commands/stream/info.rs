@@ -5,7 +5,7 @@ use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::commands::reply_help;
 use crate::number::integer;
-use crate::value::stream::{Consumer, Entries, Entry, Group, Stream, StreamId};
+use crate::value::stream::{Consumer, Entries, Entry, Group, Producers, Stream, StreamId};
 use crate::{Command, Context};
 use kevy_proto::command::{Flags, Keys, Spec, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -143,13 +143,19 @@ fn integer_or_null(reply: &mut Encoder<'_>, number: Option<i64>) {
 }
 
 fn stream(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let no_producers = Producers::new(cx.keyspace.encoding_limits().stream_retention);
     let stream = cx
         .keyspace
         .collection::<Stream>(args.at(2), cx.now, cx.effects)?
         .ok_or(ErrorReply::NoSuchKey)?;
-    match full_option(args)? {
-        None => reply_stream(&mut cx.reply, stream),
-        Some(count) => reply_full(&mut cx.reply, stream, count),
+    let (count, reply) = (full_option(args)?, &mut cx.reply);
+    reply.map(if count.is_some() { 15 } else { 16 });
+    reply_head(reply, stream.entries());
+    let producers = stream.producers().unwrap_or(&no_producers);
+    reply_producers(reply, producers, cx.now.unix.0.max(0) as u64);
+    match count {
+        None => reply_stream(reply, stream),
+        Some(count) => reply_full(reply, stream, count),
     }
     Ok(())
 }
@@ -193,10 +199,23 @@ fn reply_head(reply: &mut Encoder<'_>, entries: &Entries) {
     reply_id(reply, entries.first_id());
 }
 
+fn reply_producers(reply: &mut Encoder<'_>, producers: &Producers, now_ms: u64) {
+    let (retention, (names, ids)) = (producers.retention(), producers.tracked(now_ms));
+    for (name, figure) in [
+        ("idmp-duration", retention.seconds as i64),
+        ("idmp-maxsize", retention.ids as i64),
+        ("pids-tracked", names as i64),
+        ("iids-tracked", ids as i64),
+        ("iids-added", producers.counts.added),
+        ("iids-duplicates", producers.counts.duplicates),
+    ] {
+        reply.bulk(name.as_bytes());
+        reply.integer(figure);
+    }
+}
+
 fn reply_stream(reply: &mut Encoder<'_>, stream: &Stream) {
     let entries = stream.entries();
-    reply.map(10);
-    reply_head(reply, entries);
     reply.bulk(b"groups");
     reply.length(stream.groups().len());
     reply.bulk(b"first-entry");
@@ -214,19 +233,19 @@ fn entry_or_null(reply: &mut Encoder<'_>, entry: Option<Entry<'_>>) {
 
 fn reply_full(reply: &mut Encoder<'_>, stream: &Stream, count: usize) {
     let entries = stream.entries();
-    reply.map(9);
-    reply_head(reply, entries);
     reply.bulk(b"entries");
     reply_range(reply, entries, (StreamId::MIN, StreamId::MAX), count);
     reply.bulk(b"groups");
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
-        reply.map(7);
+        reply.map(8);
         reply.bulk(b"name");
         reply.bulk(name);
         reply_progress(reply, group, entries);
         reply.bulk(b"pel-count");
         reply.length(group.pending_len());
+        reply.bulk(b"nacked-count");
+        reply.length(group.released_len());
         reply.bulk(b"pending");
         reply_pending(reply, group, count);
         reply.bulk(b"consumers");
@@ -246,7 +265,7 @@ fn reply_pending(reply: &mut Encoder<'_>, group: &Group, count: usize) {
         reply_id(reply, id);
         let consumer = group.consumer(pending.consumer);
         reply.bulk(consumer.map_or(b"", Consumer::name));
-        reply.integer(pending.delivered_ms);
+        reply.integer(pending.time_ms());
         reply.integer(pending.deliveries);
     }
 }
@@ -271,7 +290,7 @@ fn reply_consumer(reply: &mut Encoder<'_>, group: &Group, consumer: &Consumer, c
     for (id, pending) in pending.take(count) {
         reply.array(3);
         reply_id(reply, id);
-        reply.integer(pending.delivered_ms);
+        reply.integer(pending.time_ms());
         reply.integer(pending.deliveries);
     }
 }

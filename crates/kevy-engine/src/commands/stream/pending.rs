@@ -65,9 +65,8 @@ impl<'a> Filter<'a> {
     }
 
     fn find<'g>(&self, group: &'g Group, now_ms: i64) -> Vec<(StreamId, &'g Pending)> {
-        let idle_enough = |(_, pending): &(StreamId, &Pending)| {
-            self.min_idle_ms <= 0 || now_ms.saturating_sub(pending.delivered_ms) >= self.min_idle_ms
-        };
+        let idle_enough =
+            |(_, pending): &(StreamId, &Pending)| pending.is_idle(self.min_idle_ms, now_ms);
         match self.consumer {
             None => group
                 .pending_range(self.start, self.end)
@@ -105,7 +104,7 @@ fn xpending(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
                 cx.reply
                     .bulk(consumer.map_or(b"", |consumer| consumer.name()));
                 let idle_ms = now_ms.saturating_sub(pending.delivered_ms).max(0);
-                cx.reply.integer(idle_ms);
+                cx.reply.integer(pending.rank().map_or(idle_ms, |_| -1));
                 cx.reply.integer(pending.deliveries);
             }
         }

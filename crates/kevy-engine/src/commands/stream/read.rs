@@ -326,7 +326,7 @@ impl Turn<'_> {
             .iter()
             .filter_map(|(id, before)| Some((entries.get(*id)?, before)))
         {
-            let idle_ms = self.now_ms.saturating_sub(before.delivered_ms);
+            let idle_ms = self.now_ms.saturating_sub(before.time_ms());
             self.reply_delivery(&mut reply, &entry, idle_ms, before.deliveries);
             self.assign(group, entry.id, before.deliveries);
         }

@@ -1,12 +1,13 @@
-//! Adding and removing entries: `XADD XTRIM XDEL XSETID`.
+//! Adding and removing entries: `XADD XTRIM XDEL`.
 
 use super::delete::{References, Removal, emit_with_ids};
 use super::id::{self, NewId};
+use super::idempotence::Origin;
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Entries, Keep, Stream, StreamId, Trim};
+use crate::value::stream::{Entries, IdText, Keep, Stream, StreamId, Trim};
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         complexity: "O(1), plus the entries trimmed",
         cost: Cost::InPlace,
         summary: "Writes an entry at the end of a stream.",
-        syntax: "@key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) ['=' | '~'] threshold [LIMIT=#count]] ('*' | id) (field value)+",
+        syntax: "@key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO=pid | (IDMP pid iid)] [(MAXLEN | MINID) ['=' | '~'] threshold [LIMIT=#count]] ('*' | id) (field value)+",
         tips: &[Tip::RandomOutput],
         run: xadd,
         ..in_group("stream")
@@ -55,18 +56,6 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    Command {
-        name: "xsetid",
-        arity: -3,
-        flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        since: "5.0.0",
-        complexity: "O(1)",
-        summary: "Overwrites the last ID and the counters of a stream.",
-        syntax: "@key last-id [ENTRIESADDED=#entries-added] [MAXDELETEDID=max-deleted-id]",
-        run: xsetid,
-        ..in_group("stream")
-    }
-    .of(Kind::Update),
 ];
 
 /// The largest entry, in bytes, as in Redis: a block's largest size.
@@ -97,11 +86,32 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if pairs.iter().map(<[u8]>::len).sum::<usize>() > LARGEST_ENTRY_BYTES {
         return Err(ErrorReply::text("ERR Elements are too large to be stored"));
     }
+    let add = |cx: &mut Context<'_>| add_entry(cx, (key, pairs), &options);
+    let id = match options.origin {
+        Some(origin) => {
+            let add = |cx: &mut Context<'_>| Ok(add(cx)?.map(|(id, _)| id));
+            let id = origin.add(cx, (key, pairs), options.id != NewId::Auto, add)?;
+            id.map(StreamId::text)
+        }
+        None => add(cx)?.map(|(_, text)| text),
+    };
+    cx.reply.bulk_or_null(id.as_ref().map(IdText::as_bytes));
+    Ok(())
+}
+
+/// Adds the entry and returns its id, unless the stream is missing under `NOMKSTREAM`.
+#[inline]
+fn add_entry(
+    cx: &mut Context<'_>,
+    (key, pairs): (&[u8], Args<'_>),
+    options: &Options<'_>,
+) -> Result<Option<(StreamId, IdText)>, ErrorReply> {
     let now_ms = cx.now.unix.0.max(0) as u64;
     let add = |stream: &mut Stream, limits: &EncodingLimits| {
         let entries = stream.entries_mut();
         let id = choose_id(entries, options.id, now_ms)?;
         entries.append(id, pairs, limits);
+        stream.free_expired_messages(now_ms);
         let removal = options
             .trim
             .map(|trim| trim.run(stream, limits))
@@ -110,8 +120,7 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     };
     let added = if options.no_mkstream {
         let Some(added) = cx.keyspace.edit(key, cx.now, cx.effects, add)? else {
-            cx.reply.null();
-            return Ok(());
+            return Ok(None);
         };
         added?
     } else {
@@ -123,8 +132,7 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if added.removal.count() > 0 {
         cx.keyspace.note_event(EventClasses::STREAM, "xtrim", key);
     }
-    cx.reply.bulk(id.as_bytes());
-    Ok(())
+    Ok(Some((added.id, id)))
 }
 
 fn emit_added(cx: &mut Context<'_>, (key, id): (&[u8], &[u8]), added: &Added, pairs: Args<'_>) {
@@ -181,7 +189,8 @@ fn xtrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 /// The options of `XADD` and `XTRIM`.
 #[derive(Debug)]
-struct Options {
+struct Options<'a> {
+    origin: Option<Origin<'a>>,
     no_mkstream: bool,
     trim: Option<TrimOption>,
     id: NewId,
@@ -222,25 +231,32 @@ impl TrimOption {
     }
 }
 
-impl Options {
-    fn of_xadd(args: Args<'_>, is_replayed: bool) -> Result<Self, ErrorReply> {
+impl<'a> Options<'a> {
+    fn of_xadd(args: Args<'a>, is_replayed: bool) -> Result<Self, ErrorReply> {
         let mut parser = Parser::new(args, is_replayed);
-        let mut id = None;
+        let (mut id, mut origin) = (None, None);
         while id.is_none() && parser.at < args.len() {
-            if args.at(parser.at) != b"*" && parser.trim_option()? {
+            if args.at(parser.at) == b"*" {
+                id = Some(NewId::Auto);
+            } else if parser.trim_option()? || Origin::parse(args, &mut parser.at, &mut origin)? {
                 continue;
-            }
-            if is_option(args, parser.at, "nomkstream") {
+            } else if is_option(args, parser.at, "nomkstream") {
                 parser.no_mkstream = true;
             } else {
                 id = Some(id::parse_new(args.at(parser.at))?);
             }
             parser.at += 1;
         }
+        if origin.is_some() && id.is_some_and(|id| id != NewId::Auto) && !is_replayed {
+            return Err(ErrorReply::text(
+                "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+            ));
+        }
         // A missing id means that there are no fields either, so the caller will report an arity
         // error.
         let id = id.unwrap_or(NewId::Auto);
         Ok(Self {
+            origin,
             no_mkstream: parser.no_mkstream,
             id,
             end: parser.at,
@@ -384,75 +400,4 @@ fn xdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     }
     cx.reply.length(deleted.len());
     Ok(())
-}
-
-fn xsetid(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let key = args.at(1);
-    let last_id = id::parse(args.at(2))?;
-    let (added, max_deleted_id) = setid_options(args, last_id)?;
-    let is_replayed = cx.keyspace.is_replaying();
-    // From a client, `MAXDELETEDID 0-0` leaves the id unchanged.
-    let max_deleted_id = max_deleted_id.filter(|id| *id != StreamId::MIN || is_replayed);
-    let set = |stream: &mut Stream, _: &EncodingLimits| {
-        if last_id < stream.entries().max_deleted_id() && !is_replayed {
-            return Err(ErrorReply::text(
-                "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-            ));
-        }
-        let ids =
-            |entries: &Entries| (entries.last_id(), entries.added(), entries.max_deleted_id());
-        let before = ids(stream.entries());
-        stream.set_id(last_id, added, max_deleted_id)?;
-        let after = ids(stream.entries());
-        Ok((before != after).then_some(after))
-    };
-    let changed = cx.keyspace.edit(key, cx.now, cx.effects, set)?;
-    if changed.ok_or(ErrorReply::NoSuchKey)??.is_some() {
-        let (last, deleted) = (last_id.text(), max_deleted_id.map(StreamId::text));
-        let mut digits = itoa::Buffer::new();
-        let mut request = Vec::from([&b"XSETID"[..], key, last.as_bytes()]);
-        if let Some(added) = added {
-            request.extend([&b"ENTRIESADDED"[..], digits.format(added).as_bytes()]);
-        }
-        if let Some(deleted) = &deleted {
-            request.extend([&b"MAXDELETEDID"[..], deleted.as_bytes()]);
-        }
-        cx.effects.emit(&request);
-    }
-    cx.keyspace.note_event(EventClasses::STREAM, "xsetid", key);
-    cx.reply.ok();
-    Ok(())
-}
-
-/// Reads `[ENTRIESADDED n] [MAXDELETEDID id]`.
-fn setid_options(
-    args: Args<'_>,
-    last_id: StreamId,
-) -> Result<(Option<i64>, Option<StreamId>), ErrorReply> {
-    let (mut added, mut max_deleted_id) = (None, None);
-    let mut at = 3;
-    while at < args.len() {
-        if at + 1 == args.len() {
-            return Err(ErrorReply::Syntax);
-        }
-        let value = args.at(at + 1);
-        if is_option(args, at, "entriesadded") {
-            let count = integer(value)?;
-            if count < 0 {
-                return Err(ErrorReply::text("ERR entries_added must be positive"));
-            }
-            added = Some(count);
-        } else if is_option(args, at, "maxdeletedid") {
-            max_deleted_id = Some(id::parse(value)?);
-            if Some(last_id) < max_deleted_id {
-                return Err(ErrorReply::text(
-                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
-                ));
-            }
-        } else {
-            return Err(ErrorReply::Syntax);
-        }
-        at += 2;
-    }
-    Ok((added, max_deleted_id))
 }

@@ -9,9 +9,9 @@ use super::extent::{self, Extent, Part};
 use super::fault::{Fault, FaultKind, ModuleId};
 use super::item::{Item, KeyItem, Step, UnsupportedKey};
 use super::{header, opcode};
-use crate::rdb::Decoded;
+use crate::rdb::stream;
 use crate::value::EncodingLimits;
-use crate::value::stream::times::{ACTIVE_TIMES, restore_active_times};
+use crate::value::stream::times::ACTIVE_TIMES;
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem;
@@ -43,6 +43,8 @@ pub struct FileReader {
     /// When each consumer of the next key, a stream, last received an entry. kevy saves these times in an auxiliary
     /// field before the key, because Redis 7.0's stream format has no place for them.
     active_times: Vec<u8>,
+    /// The next stream's released entries and producers, which are saved in the same way.
+    extension: Vec<u8>,
     version: u16,
     database: u64,
 }
@@ -123,6 +125,7 @@ impl FileReader {
             digest: crc_fast::Digest::new(payload::CHECKSUM),
             attributes: Attributes::default(),
             active_times: Vec::new(),
+            extension: Vec::new(),
             version: 0,
             database: 0,
         }
@@ -321,16 +324,15 @@ impl FileReader {
             Record::End => return self.last(length),
             Record::Key(kind) => {
                 let attributes = mem::take(&mut self.attributes);
-                let times = mem::take(&mut self.active_times);
+                let extras = (
+                    mem::take(&mut self.extension),
+                    mem::take(&mut self.active_times),
+                );
                 self.pass(length);
                 let mut reader = self.reader(range.clone());
                 match self.key(kind, reader.clone(), attributes, offset) {
-                    Some(mut key) => {
-                        if let (Decoded::Collection(value), [_, ..]) = (&mut key.value, &*times) {
-                            restore_active_times(value, &times);
-                        }
-                        Some(Item::Key(key))
-                    }
+                    Some(mut key) => stream::restore_extras(&mut key.value, &extras.0, &extras.1)
+                        .map(|()| Item::Key(key)),
                     None if kind.stream_format().is_some() => None,
                     None if empty || vacant::is_vacant(kind, reader.clone()) => {
                         reader.string().map(Item::EmptyKey)
@@ -346,9 +348,12 @@ impl FileReader {
                 if let Plain::Aux = record
                     && let Some(Item::Aux { name, value }) =
                         plain(record, self.reader(range.clone()))
-                    && *name == *ACTIVE_TIMES
                 {
-                    self.active_times = value.into_owned();
+                    match &*name {
+                        ACTIVE_TIMES => self.active_times = value.into_owned(),
+                        stream::EXTENSION => self.extension = value.into_owned(),
+                        _ => {}
+                    }
                 }
                 plain(record, self.reader(range.clone()))
             }

@@ -4,6 +4,7 @@ use super::super::pieces::Pieces;
 use super::super::{Serialized, payload, put_length, put_string};
 use super::opcode;
 use crate::keyspace::{Access, AccessReader, Entry};
+use crate::rdb::stream;
 use crate::value::stream::times::{ACTIVE_TIMES, active_times};
 use alloc::vec::Vec;
 use core::mem;
@@ -265,6 +266,9 @@ fn put_record(
     type_byte: u8,
     value: &[u8],
 ) {
+    if let Some(extension) = stream::extension_of(entry) {
+        put_aux(out, stream::EXTENSION, &extension);
+    }
     if let Some(times) = active_times(entry) {
         put_aux(out, ACTIVE_TIMES, &times);
     }

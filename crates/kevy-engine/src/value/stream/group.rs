@@ -15,8 +15,11 @@ pub struct Group {
     /// How many entries the group has read, counted from the first entry ever added, or `None` if
     /// unknown.
     pub entries_read: Option<i64>,
-    /// Entries delivered and not acknowledged. Invariant: each is pending for exactly the consumer it names.
+    /// Entries delivered and not acknowledged. Invariant: each is pending for exactly the consumer it names, or is released.
     pending: SortedMap<StreamId, Pending>,
+    /// How many of them are [released](Pending::released), and the rank of the next one.
+    released_len: usize,
+    next_rank: i64,
     /// The consumers by number, with `None` for removed ones. Invariant: the last is not `None`.
     consumers: Vec<Option<Consumer>>,
     /// Where the search for a free slot in `consumers` starts. Invariant: there is no `None` before this index.
@@ -40,10 +43,39 @@ type Ids = SortedMap<StreamId, ()>;
 pub(crate) struct Pending {
     /// The consumer that got the entry.
     pub consumer: ConsumerNumber,
-    /// The time of the last delivery, in Unix milliseconds.
+    /// The time of the last delivery, in Unix milliseconds. A released entry has its rank here, as a negative number.
     pub delivered_ms: i64,
     /// The number of deliveries.
     pub deliveries: i64,
+}
+
+impl Pending {
+    const NOBODY: ConsumerNumber = ConsumerNumber(u32::MAX);
+
+    /// An entry that `XNACK` has released: it has no consumer, and is claimed before all others, in the order of `rank`.
+    pub(crate) fn released(rank: i64, deliveries: i64) -> Self {
+        debug_assert!(rank >= 0);
+        Self {
+            consumer: Self::NOBODY,
+            delivered_ms: i64::MIN + rank,
+            deliveries,
+        }
+    }
+
+    /// The rank of a released entry.
+    pub(crate) fn rank(&self) -> Option<i64> {
+        (self.consumer == Self::NOBODY).then(|| self.delivered_ms - i64::MIN)
+    }
+
+    /// The time of the last delivery as Redis shows it, which is 0 for a released entry.
+    pub(crate) fn time_ms(&self) -> i64 {
+        self.rank().map_or(self.delivered_ms, |_| 0)
+    }
+
+    /// Whether the entry has been idle for `min_idle_ms`. A released entry always has.
+    pub(crate) fn is_idle(&self, min_idle_ms: i64, now_ms: i64) -> bool {
+        min_idle_ms <= 0 || now_ms.saturating_sub(self.delivered_ms) >= min_idle_ms
+    }
 }
 
 /// A consumer's index within its group. It is valid until the consumer is removed.
@@ -180,7 +212,7 @@ impl Group {
         self.consumer_bytes -= consumer.heap_bytes();
         for id in consumer.pending_ids() {
             let before = self.pending.remove(&id);
-            self.forget_time(id, before);
+            self.forget(id, before);
             self.note_replaced(id, before);
         }
         self.first_free = self.first_free.min(number.0 as usize);
@@ -226,11 +258,14 @@ impl Group {
 
     /// Makes entry `id` pending for `pending.consumer`, taking it from any previous owner.
     pub(crate) fn assign(&mut self, id: StreamId, pending: Pending) {
-        if !self.edit_ids_of(pending.consumer, |ids| _ = ids.insert(id, ())) {
+        if let Some(rank) = pending.rank() {
+            self.released_len += 1;
+            self.next_rank = self.next_rank.max(rank.saturating_add(1));
+        } else if !self.edit_ids_of(pending.consumer, |ids| _ = ids.insert(id, ())) {
             return;
         }
         let before = self.pending.insert(id, pending);
-        self.forget_time(id, before);
+        self.forget(id, before);
         if let Some(by_time) = &mut self.by_time {
             by_time.insert((pending.delivered_ms, id), ());
         }
@@ -260,7 +295,7 @@ impl Group {
             .map_or(!self.pending.is_empty(), |by_time| {
                 by_time
                     .first()
-                    .is_some_and(|((at, _), ())| *at <= latest_ms)
+                    .is_some_and(|((at, _), ())| (*at).max(0) <= latest_ms)
             })
     }
 
@@ -282,7 +317,8 @@ impl Group {
         });
         for (&(at, id), ()) in by_time.range(..=(latest_ms, StreamId::MAX)) {
             match entries.get(id).and(self.pending.get(&id)) {
-                _ if found.len() == limit => break,
+                // Released entries count as delivered at the time 0.
+                _ if found.len() == limit || latest_ms < 0 => break,
                 Some(pending) => found.push((id, *pending)),
                 None => deleted.push((at, id)),
             }
@@ -291,16 +327,23 @@ impl Group {
         found
     }
 
-    /// Makes an entry immediately claimable, as Redis's `XNACK` does. It becomes pending for the
-    /// consumer with the empty name, which is also how Redis reports it.
-    pub(crate) fn assign_to_nobody(&mut self, id: StreamId, deliveries: i64) {
-        let consumer = self.find(b"").unwrap_or_else(|| self.see(b"", 0).0);
-        let pending = Pending {
-            consumer,
-            delivered_ms: 0,
-            deliveries,
-        };
+    /// Takes an entry from its consumer, if it has one, and puts it behind the other [released](Pending::released) entries.
+    pub(crate) fn assign_to_nobody(&mut self, id: StreamId, deliveries: i64) -> Pending {
+        let pending = Pending::released(self.next_rank, deliveries);
         self.assign(id, pending);
+        pending
+    }
+
+    pub(crate) fn released_len(&self) -> usize {
+        self.released_len
+    }
+
+    /// The ids of the released entries, in the order in which they are claimed.
+    pub(crate) fn released_ids(&self) -> Vec<StreamId> {
+        let ranked = (self.pending.iter()).filter_map(|(id, pending)| Some((pending.rank()?, *id)));
+        let mut ranked: Vec<_> = ranked.take(self.released_len).collect();
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(_, id)| id).collect()
     }
 
     /// Makes an entry no longer pending; says whether it was.
@@ -308,13 +351,15 @@ impl Group {
         let Some(pending) = self.pending.remove(&id) else {
             return false;
         };
-        self.forget_time(id, Some(pending));
+        self.forget(id, Some(pending));
         self.note_replaced(id, Some(pending));
         self.edit_ids_of(pending.consumer, |ids| _ = ids.remove(&id));
         true
     }
 
-    fn forget_time(&mut self, id: StreamId, before: Option<Pending>) {
+    /// Takes the old state of an entry out of the index of times and the count of released entries.
+    fn forget(&mut self, id: StreamId, before: Option<Pending>) {
+        self.released_len -= usize::from(before.is_some_and(|before| before.rank().is_some()));
         if let (Some(before), Some(by_time)) = (before, &mut self.by_time) {
             by_time.remove(&(before.delivered_ms, id));
         }

@@ -134,7 +134,24 @@ fn emit_pending(
     }
 }
 
-/// Emits the `XCLAIM` that recreates one pending entry with its delivery time and count.
+/// Emits the `XNACK` that makes an entry released. Only a replay accepts its option `RANK`.
+pub(crate) fn emit_release(
+    key: &[u8],
+    name: &[u8],
+    id: StreamId,
+    (rank, deliveries): (i64, i64),
+    effects: &mut Effects,
+) {
+    let (id, [mut count, mut digits]) = (id.text(), [itoa::Buffer::new(); 2]);
+    let head: [&[u8]; 7] = [b"XNACK", key, name, b"FAIL", b"IDS", b"1", id.as_bytes()];
+    let (count, rank) = (
+        count.format(deliveries).as_bytes(),
+        digits.format(rank).as_bytes(),
+    );
+    effects.emit_with_tail(&head, [b"RETRYCOUNT", count, b"FORCE", b"RANK", rank]);
+}
+
+/// Emits the command that recreates one pending entry with its delivery time and count.
 pub(super) fn emit_claim(
     key: &[u8],
     name: &[u8],
@@ -142,6 +159,9 @@ pub(super) fn emit_claim(
     (id, pending): (StreamId, &Pending),
     effects: &mut Effects,
 ) {
+    if let Some(rank) = pending.rank() {
+        return emit_release(key, name, id, (rank, pending.deliveries), effects);
+    }
     let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
     effects.emit(&[
         b"XCLAIM",
@@ -159,6 +179,7 @@ pub(super) fn emit_claim(
     ]);
 }
 
+/// Emits the stream's ids and counters, and its producers.
 pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     let entries = &stream.entries;
     let mut digits = itoa::Buffer::new();
@@ -183,6 +204,9 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
         if group.entries_read > Some(0) {
             Progress::of(entries, group).emit(key, name, effects);
         }
+    }
+    if let Some(producers) = stream.producers() {
+        producers.emit_rebuild(key, effects);
     }
 }
 

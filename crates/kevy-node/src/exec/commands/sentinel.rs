@@ -4,7 +4,7 @@ use super::replication::roles::refuse_in_transaction;
 use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, Run, help};
 use crate::clients::Session;
 use crate::exec::control::ControlRequest;
-use crate::group::{FAILOVER_TIMEOUT, Group, GroupView, MemberView};
+use crate::group::{FAILOVER_TIMEOUT, Group, GroupView, MemberView, NO_REPLICA};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
@@ -363,7 +363,9 @@ fn fail_over(
     args: Args<'_>,
     _: &mut BytesMut,
 ) -> Answered {
-    shard.named_group(args)?;
+    if !shard.named_group(args)?.has_quorum() {
+        return Err(NO_REPLICA);
+    }
     refuse_in_transaction(session)?;
     shard.request_control(session, ControlRequest::SentinelFailover, b"+OK\r\n");
     Ok(Outcome::Later)

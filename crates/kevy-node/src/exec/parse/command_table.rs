@@ -132,6 +132,8 @@ pub struct CommandTable {
     rows: &'static Rows,
     /// The last command found, spelled as the client sent it. Pipelines often repeat a command.
     last: Option<Remembered>,
+    /// The indexes of the top-level commands that count as unknown.
+    disabled: Vec<usize>,
 }
 
 /// The command metadata, which is immutable and shared by the whole process.
@@ -246,6 +248,19 @@ impl CommandTable {
         Self {
             rows: &ROWS,
             last: None,
+            disabled: Vec::new(),
+        }
+    }
+
+    /// Creates a table in which the commands with these names are unknown.
+    pub(crate) fn without(names: &[String]) -> Self {
+        let all = Self::new();
+        let disabled = names
+            .iter()
+            .filter_map(|name| all.position(name.as_bytes()));
+        Self {
+            disabled: disabled.collect(),
+            ..all
         }
     }
 
@@ -304,6 +319,7 @@ impl CommandTable {
             .by_name
             .get(lower_case(name, &mut lower)?)
             .copied()
+            .filter(|index| !self.disabled.contains(index))
     }
 
     /// The kind of the top-level command `name`.

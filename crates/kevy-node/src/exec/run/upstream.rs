@@ -7,7 +7,7 @@ mod late_fields;
 
 use crate::clients::Selection;
 use crate::exec::Unit;
-use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::parse::command_table::{CommandTable, Found, Handler};
 use crate::replication::Replication;
 use crate::replication::spool::{known_database, quoted, unreadable, unsupported};
 use crate::shard::Shard;
@@ -28,8 +28,6 @@ use late_fields::Lookups;
 
 /// The most bytes applied in one event-loop iteration, so that clients are served in between.
 const BYTES_PER_TURN: usize = 128 * 1024;
-/// Replicated commands that are skipped, because they change no state that kevy keeps.
-const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
 
 /// The state for applying the stream of a Redis primary.
 #[derive(Debug, Default)]
@@ -44,6 +42,7 @@ pub(in crate::exec) struct Applier {
     limits_entries_read: bool,
     is_valkey: bool,
     late: Lookups,
+    commands: CommandTable,
 }
 
 #[derive(Debug)]
@@ -57,7 +56,6 @@ struct Snapshot {
 enum Action {
     Select(u32),
     Publish { sharded: bool },
-    Nack,
     Nothing,
     DefineIndex(RequestBuffer),
     Run(Found),
@@ -338,17 +336,16 @@ impl Shard {
     }
 
     fn action_of(&mut self, args: Args<'_>) -> Result<Action, String> {
-        let is = |name: &str| args.at(0).eq_ignore_ascii_case(name.as_bytes());
-        if IGNORED.into_iter().any(is) || newer::is_repeated_entry(args) {
+        // Scripts arrive as their effects, so their cache is of no use.
+        if args.at(0).eq_ignore_ascii_case(b"SCRIPT") {
             return Ok(Action::Nothing);
-        } else if is("XNACK") && args.len() > 3 {
-            return Ok(Action::Nack);
         } else if let Some(request) = search::from_redis(args) {
             return Ok(Action::DefineIndex(request));
         } else if let Some(kind) = newer::unsupported_type(args) {
             return Err(unsupported(args.at(1), &kind));
         }
-        let found = self.commands.find(args);
+        // What is disabled for clients must still be applied for the primary.
+        let found = self.exec.upstream.commands.find(args);
         let found = found.map_err(|_| "it has no such command, or not with these arguments")?;
         match (found.handler, found.handler.kind()) {
             (Handler::Node(_), Kind::Select) => self.database_in(args.at(1)).map(Action::Select),
@@ -394,15 +391,11 @@ impl Shard {
             }
             Action::Nothing => {}
             Action::DefineIndex(request) => self.define_index_of_primary(unit, request),
-            Action::Nack => self
-                .edit_key(unit, args, newer::xnack)
-                .map_err(|error| error.to_string())?,
             Action::Run(found) => {
                 if newer::is_delivery(args) {
                     self.edit_key(unit, args, newer::count_delivery);
                 }
-                let plain =
-                    newer::without_producer(args).or_else(|| self.with_entries_read_limited(args));
+                let plain = self.with_entries_read_limited(args);
                 self.run_of_primary(
                     unit,
                     *found,
@@ -445,9 +438,8 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> Result<(), String> {
-        // Check the arity again: an `XADD` may be too short once its producer option is removed.
-        let (Handler::Engine(command), Ok(_)) = (found.handler, self.commands.find(args)) else {
-            return Err("wrong number of arguments".into());
+        let Handler::Engine(command) = found.handler else {
+            unreachable!("only commands on keys are run");
         };
         if self.apply_without_late_fields(unit, command.name, args)
             || self.apply_to_expired_hash(unit, command.name, args)?

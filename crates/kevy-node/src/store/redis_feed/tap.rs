@@ -28,6 +28,15 @@ fn request_of(effect: Args<'_>) -> (u32, Args<'_>) {
     (database, derived_request(command).unwrap_or(command))
 }
 
+/// Turns the effect `XNACK key group FAIL IDS 1 id RETRYCOUNT count ..` into a claim by the consumer with the empty name, which has been
+/// idle since 1970.
+fn claim_for_nobody(nack: Args<'_>) -> RequestBuffer {
+    let [key, group, id, count] = [1, 2, 6, 8].map(|at| nack.at(at));
+    let head: [&[u8]; 6] = [b"XCLAIM", key, group, b"", b"0", id];
+    let tail: [&[u8]; 6] = [b"TIME", b"0", b"RETRYCOUNT", count, b"FORCE", b"JUSTID"];
+    RequestBuffer::from_slices(head.into_iter().chain(tail))
+}
+
 impl Tap {
     pub(super) fn new(generation: u64, now: Now) -> Self {
         Self {
@@ -71,6 +80,12 @@ impl Tap {
     }
 
     fn push(&mut self, database: u32, command: Args<'_>) {
+        match command.at(0) {
+            // Redis 7.0 and Valkey have no idempotent producers.
+            b"XCFGSET" | b"XIDMPRECORD" => return,
+            b"XNACK" => return self.push(database, claim_for_nobody(command).args()),
+            _ => {}
+        }
         if let Some(needed) = ModuleType::of_command(command.at(0)) {
             self.segment.need_modules(needed.bit());
         }
