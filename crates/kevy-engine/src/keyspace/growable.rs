@@ -123,8 +123,8 @@ fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
                 long.edit();
                 return;
             }
-            let mut bytes = Vec::new();
-            grow(&mut bytes, length);
+            // Most strings are edited without growing, or grow only once, so the first edit reserves no spare capacity.
+            let mut bytes = Vec::with_capacity(length);
             bytes.extend_from_slice(blob.value());
             bytes
         }
@@ -181,6 +181,25 @@ mod tests {
             string.write_at(5, b"");
             drop(string);
             assert_eq!((used, entry.deadline_ms()), (entry.memory_bytes(), Some(7)));
+        }
+    }
+
+    #[test]
+    fn the_first_edit_of_a_string_reserves_no_spare_capacity() {
+        for (large_bytes, more_bytes) in [(0, 0), (0, 10), (10_000, 0), (10_000, 10)] {
+            let parts = Parts {
+                key: b"key",
+                value: &[7; 2000],
+                encoding: Encoding::Raw,
+                deadline: None,
+                clock: 0,
+            };
+            let mut entry = Entry::String(Blob::new(parts, usize::MAX));
+            let mut used = entry.memory_bytes();
+            let mut string =
+                StringMut::new(&mut entry, &mut used, more_bytes, large_bytes).unwrap();
+            string.write_at(1996 + more_bytes, b"XXXX");
+            assert_eq!(string.bytes.capacity(), 2000 + more_bytes);
         }
     }
 
