@@ -152,7 +152,7 @@ impl Draft {
             match rows().find(|row| row.flag == Some(flag)) {
                 Some(row) => self.set(row, &redis::unquoted(row.name, value), origin),
                 None if redis::is_known(flag) || *flag == redis::INCLUDE => {
-                    self.read_directive_flag(flag, value, reading)
+                    self.read_directive_flag(flag, value, reading);
                 }
                 None => self.fault(
                     origin,

@@ -12,6 +12,9 @@ use core::panic::{RefUnwindSafe, UnwindSafe};
 const BUFFER_BYTES: usize = 32 << 10;
 const WORD_BYTES: usize = size_of::<u64>();
 
+/// The two words and the bytes that were pushed together.
+pub type Batch = ([u64; 2], Vec<u8>);
+
 /// A temporary file with blocking access, which disappears when it is dropped.
 pub trait SpillFile: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Writes all of `bytes`.
@@ -162,7 +165,7 @@ impl SpillQueue {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn pop(&mut self) -> Result<Option<([u64; 2], Vec<u8>)>, String> {
+    pub fn pop(&mut self) -> Result<Option<Batch>, String> {
         if self.bytes() == 0 {
             return Ok(None);
         }

@@ -111,7 +111,7 @@ const LATER: &[(&[&str], &str)] = &[
 /// The commands that Redis has in modules.
 const OF_MODULES: [(&str, &str); 3] = [
 ("ft", "_list aggregate aliasadd aliasdel aliasupdate alter config create cursor del dictadd dictdel dictdump drop dropindex
-        explain get info mget search spellcheck syndump synupdate tagvals"),
+        explain get hybrid info mget search spellcheck syndump synupdate tagvals"),
 ("bf", "add card debug exists info insert loadchunk madd mexists reserve scandump"),
 ("json", "arrappend arrindex arrinsert arrlen arrpop arrtrim clear debug del forget get merge mget mset
         numincrby nummultby numpowby objkeys objlen resp set strappend strlen toggle type"),

@@ -357,5 +357,10 @@ fn a_disabled_command_is_unknown_to_clients_and_scripts() {
         let called = client.ask(&["EVAL", &format!("redis.call('{command}')"), "0"]);
         assert!(called.error().contains("Unknown Redis command"));
     }
+    assert_eq!(
+        client.run("COMMAND LIST FILTERBY PATTERN flush*").items(),
+        []
+    );
+    assert_eq!(client.run("COMMAND INFO flushall").items(), [Reply::Null]);
     assert_eq!(client.run("GET k").text(), "v");
 }

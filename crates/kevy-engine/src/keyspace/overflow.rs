@@ -3,9 +3,8 @@
 //! Writers wait for the disk only between commands. One script or transaction could otherwise make the buffer as large as the dataset.
 
 use super::Keyspace;
-use crate::spill::{SpillFiles, SpillQueue};
+use crate::spill::{Batch, SpillFiles, SpillQueue};
 use alloc::string::String;
-use alloc::vec::Vec;
 
 /// A buffer overflows at the keys' memory divided by this number. That is twice the size at which writers begin to wait.
 const DATASET_PART: usize = 128;
@@ -52,7 +51,7 @@ impl Overflow {
     }
 
     /// Takes the oldest batch. The file is removed with the last one.
-    pub(super) fn pop(&mut self) -> Result<Option<([u64; 2], Vec<u8>)>, String> {
+    pub(super) fn pop(&mut self) -> Result<Option<Batch>, String> {
         let batch = self.queue.as_mut().map_or(Ok(None), SpillQueue::pop)?;
         self.queue.take_if(|queue| queue.bytes() == 0);
         Ok(batch)

@@ -153,7 +153,7 @@ impl<'a> Clauses<'a> {
             let value = list.value("COMBINE")?;
             match (&*keyword(option), &mut self.fusion) {
                 (b"CONSTANT", Fusion::Ranks(constant)) => {
-                    *constant = non_negative(value, "CONSTANT")?
+                    *constant = non_negative(value, "CONSTANT")?;
                 }
                 (b"ALPHA", Fusion::Linear([alpha, _])) => *alpha = weight(value, "ALPHA")?,
                 (b"BETA", Fusion::Linear([_, beta])) => *beta = weight(value, "BETA")?,

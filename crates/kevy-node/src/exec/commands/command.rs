@@ -143,11 +143,7 @@ fn is_top_level(named: &Named) -> bool {
 }
 
 fn top_level(shard: &Shard) -> impl Iterator<Item = &Named> {
-    shard
-        .commands
-        .all()
-        .iter()
-        .filter(|named| is_top_level(named))
+    shard.commands.enabled().filter(|named| is_top_level(named))
 }
 
 fn all(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
@@ -166,8 +162,7 @@ fn count(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
 pub(super) fn named<'a>(shard: &'a Shard, name: &[u8]) -> Option<&'a Named> {
     shard
         .commands
-        .all()
-        .iter()
+        .enabled()
         .find(|named| named.full_name.as_bytes().eq_ignore_ascii_case(name))
 }
 
@@ -404,7 +399,7 @@ fn list(
         _ => return Err(ErrorReply::Syntax),
     };
     // The list includes subcommands, under their full names.
-    let all = shard.commands.all().iter();
+    let all = shard.commands.enabled();
     let names: Vec<&str> = all
         .filter(|named| filter(named))
         .map(|named| named.full_name)

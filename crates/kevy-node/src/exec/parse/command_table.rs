@@ -312,6 +312,14 @@ impl CommandTable {
         self.all().iter().map(speed).collect()
     }
 
+    /// The commands and subcommands that are not disabled.
+    pub(crate) fn enabled(&self) -> impl Iterator<Item = &Named> {
+        self.all().iter().filter(|named| {
+            let command = named.full_name.split('|').next();
+            !(self.disabled.iter()).any(|index| Some(self.all()[*index].full_name) == command)
+        })
+    }
+
     /// The table index of the top-level command `name`, ignoring case.
     pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
         let mut lower = [0; LONGEST_NAME];
