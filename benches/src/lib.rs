@@ -11,6 +11,7 @@ mod application;
 mod compression;
 pub mod control;
 pub mod cores;
+mod costs;
 mod deployed;
 mod documents;
 pub mod error;

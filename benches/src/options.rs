@@ -10,6 +10,7 @@ use clap::Parser;
 
 use crate::compression::CompressionOptions;
 use crate::cores::{self, Cores};
+use crate::costs::CostOptions;
 use crate::deployed::DeployedOptions;
 use crate::error::{Doing, Error};
 use crate::eviction::EvictionOptions;
@@ -228,6 +229,8 @@ pub(crate) struct CommandLine {
     pub(crate) eviction: EvictionOptions,
     #[command(flatten)]
     pub(crate) footprint: FootprintOptions,
+    #[command(flatten)]
+    pub(crate) costs: CostOptions,
     #[command(flatten)]
     pub(crate) compression: CompressionOptions,
     #[command(flatten)]
@@ -498,6 +501,7 @@ mod tests {
     fn each_mode_is_accepted_alone_and_refused_with_another() {
         let modes = [
             "--compression",
+            "--costs",
             "--deployed",
             "--durable",
             "--eviction",

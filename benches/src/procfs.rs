@@ -46,15 +46,12 @@ pub(crate) fn written_bytes(pid: u32) -> Result<u64, Error> {
     bytes.ok_or_else(|| Error::Reply(format!("{path}: {text:?}")))
 }
 
-/// [`cpu_seconds`] in nanoseconds, of the threads that are alive. It lags by up to a tick for those that are running.
+/// [`cpu_seconds`] in nanoseconds, including the threads that have ended. It lags by up to a tick for those that are running.
 pub(crate) fn cpu_nanos(pid: u32) -> Result<u64, Error> {
-    let path = format!("/proc/{pid}/task");
-    let threads = fs::read_dir(&path).doing(|| path.clone())?.flatten();
-    let texts =
-        threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
-    Ok(texts
-        .filter_map(|text| text.split(' ').next()?.parse::<u64>().ok())
-        .sum())
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()));
+    let time = (clock.and_then(nix::time::ClockId::now)).map_err(std::io::Error::from);
+    let time = time.doing(|| format!("read the CPU time of process {pid}"))?;
+    Ok(std::time::Duration::from(time).as_nanos() as u64)
 }
 
 /// Resident set of the process, in bytes.

@@ -25,6 +25,8 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
     let harness = &Harness::new(&line.options)?;
     if line.deployed.is_on {
         deployed::run(harness, &line.deployed)
+    } else if line.costs.is_on {
+        crate::costs::run(harness, &line.costs)
     } else if line.documents {
         crate::documents::run(harness, line.documents_floor)
     } else if let Some(path) = &line.search.vectors {
