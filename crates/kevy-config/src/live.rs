@@ -7,6 +7,7 @@ use super::save_points::REDIS_SAVE_POINTS;
 use super::value::Invalid;
 use crate::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
+use std::sync::LazyLock;
 
 impl Settings {
     /// The names and values that `CONFIG GET` replies with. `matches(pattern, name)` is the glob match of `KEYS`. A user name may be any bytes.
@@ -15,11 +16,8 @@ impl Settings {
         patterns: &[&[u8]],
         matches: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(String, Vec<u8>)> {
-        let is_wanted = |name: &str| {
-            patterns
-                .iter()
-                .any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-        };
+        let lower: Vec<_> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
+        let is_wanted = |name: &str| lower.iter().any(|p| matches(p, name.as_bytes()));
         let secrets = self
             .replication
             .credentials
@@ -102,19 +100,20 @@ impl Settings {
             String::from_utf8_lossy(written.unwrap_or(name.as_bytes())).into_owned()
         };
         let patterns: Vec<Vec<u8>> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
-        let wanted = |name: &str| patterns.iter().any(|p| matches(p, name.as_bytes()));
-        let asked_for = |name: &str| patterns.iter().any(|p| p == name.as_bytes());
-        let rows = rows().flat_map(|row| row.names().map(move |name| (name, row)));
-        let rows = rows.filter(|(name, _)| wanted(name));
-        let constants = CONSTANTS.iter().chain(&UNSUPPORTED).filter(|constant| {
-            asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
-        });
-        // Tools write back what a pattern has given them, except for the immutable settings that their version of Redis has.
-        let ignored = Ignored::in_config()
-            .filter(|(name, it)| asked_for(name) || it.live() == Live::Yes && wanted(name));
-        rows.map(|(name, row)| (as_written(name), row.config_text(self, name)))
-            .chain(ignored.map(|(name, it)| (as_written(name), self.ignored.get(it).into())))
-            .chain(constants.map(|constant| (as_written(constant.name), constant.value.into())))
+        let is_glob = |pattern: &&Vec<u8>| pattern.iter().any(|byte| b"*?[\\".contains(byte));
+        let globs: Vec<_> = patterns.iter().filter(is_glob).collect();
+        let is_wanted = |target: &&Target| {
+            let name = target.name().as_bytes();
+            patterns.iter().any(|p| p == name)
+                || globs.iter().any(|p| matches(p, name)) && target.is_listed()
+        };
+        let value = |target: &Target| match *target {
+            Target::Directive(row, name) => row.config_text(self, name),
+            Target::Ignored(directive, _) => self.ignored.get(directive).into(),
+            Target::Constant(constant) => constant.value.into(),
+        };
+        (TARGETS.iter().filter(is_wanted))
+            .map(|target| (as_written(target.name()), value(target)))
             .collect()
     }
 
@@ -158,7 +157,16 @@ impl Settings {
     }
 }
 
-/// The setting that a name in `CONFIG SET` refers to.
+/// All names that `CONFIG` knows.
+static TARGETS: LazyLock<Vec<Target>> = LazyLock::new(|| {
+    let rows = rows().flat_map(|row| row.names().map(move |name| Target::Directive(row, name)));
+    let constants = CONSTANTS.iter().chain(&UNSUPPORTED).map(Target::Constant);
+    let ignored = Ignored::in_config().map(|(name, it)| Target::Ignored(it, name));
+    rows.chain(constants).chain(ignored).collect()
+});
+
+/// The setting that a name in `CONFIG` refers to.
+#[derive(Clone, Copy)]
 enum Target {
     /// A directive, with the name or alias that the client used.
     Directive(Row, &'static str),
@@ -201,11 +209,18 @@ fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
 
 impl Target {
     fn by_name(name: &[u8]) -> Option<Self> {
-        let rows = rows().flat_map(|row| row.names().map(move |name| Self::Directive(row, name)));
-        let constants = CONSTANTS.iter().chain(&UNSUPPORTED).map(Self::Constant);
-        let ignored = Ignored::in_config().map(|(name, it)| Self::Ignored(it, name));
-        let mut all = rows.chain(constants).chain(ignored);
+        let mut all = TARGETS.iter().copied();
         all.find(|target| target.name().as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// Whether a pattern with wildcards finds the setting.
+    fn is_listed(&self) -> bool {
+        match self {
+            Self::Directive(..) => true,
+            Self::Constant(constant) => !constant.is_hidden,
+            // Tools write back what a pattern has given them, except for the immutable settings that their version of Redis has.
+            Self::Ignored(directive, _) => directive.live() == Live::Yes,
+        }
     }
 
     fn name(&self) -> &'static str {

@@ -162,12 +162,23 @@ pub fn merge_into(registers: &mut [u8], bytes: &[u8]) -> Result<(), Corrupted> {
     let mut index = 0;
     each_run(bytes, |count, length| {
         let run = registers.get_mut(index..index + length).ok_or(Corrupted)?;
-        run.iter_mut()
-            .for_each(|register| *register = count.max(*register));
+        if count > 0 {
+            (run.iter_mut()).for_each(|register| *register = count.max(*register));
+        }
         index += length;
         Ok(())
     })?;
     whole(index)
+}
+
+/// The registers that are not zero.
+pub(crate) fn observations(registers: &[u8]) -> impl Iterator<Item = Observation> {
+    const BLOCK: usize = 32;
+    let blocks = registers.as_chunks::<BLOCK>().0.iter().enumerate();
+    let used = blocks.filter(|(_, block)| **block != [0; BLOCK]);
+    used.flat_map(|(number, block)| (number * BLOCK..).zip(*block))
+        .filter(|(_, count)| *count > 0)
+        .map(|(index, count)| Observation { index, count })
 }
 
 /// Estimates how many different elements were added.
@@ -193,20 +204,7 @@ pub(crate) fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
 
 /// Estimates how many different elements `registers` have seen.
 pub(crate) fn count_registers(registers: &[u8]) -> i64 {
-    // Count the register values in eight histograms, and add those up at the end. Neighbouring registers are often
-    // equal, and the CPU cannot overlap consecutive increments of the same counter.
-    let mut histograms = [[0; estimate::VALUES]; 8];
-    let (groups, rest) = registers.as_chunks::<8>();
-    let mut add = |counts: &[u8]| {
-        for (histogram, count) in histograms.iter_mut().zip(counts) {
-            histogram[usize::from(*count) % estimate::VALUES] += 1;
-        }
-    };
-    groups.iter().for_each(|group| add(group));
-    add(rest);
-    estimate::estimate(&core::array::from_fn(|value| {
-        histograms.iter().map(|histogram| histogram[value]).sum()
-    }))
+    estimate::estimate(&dense::histogram(registers))
 }
 
 /// The registers of a sparse `HyperLogLog` as runs, in the notation of `PFDEBUG DECODE`: value (0

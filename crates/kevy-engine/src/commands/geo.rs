@@ -196,7 +196,20 @@ fn length(text: &[u8], error: &'static str) -> Result<f64, ErrorReply> {
 }
 
 fn put_distance(reply: &mut Encoder<'_>, distance: f64) {
-    reply.bulk(format!("{distance:.4}").as_bytes());
+    // The product is off by far less than the margin, so only a number near a tie needs the exact and slow conversion.
+    let scaled = distance * 1e4;
+    let rounded = (scaled + 0.5) as u64;
+    if !(0.0..1e12).contains(&scaled) || (scaled - rounded as f64).abs() > 0.499 {
+        return reply.bulk(format!("{distance:.4}").as_bytes());
+    }
+    // The first digit of the fraction is a placeholder that keeps its leading zeros, and becomes the point.
+    let (mut text, [mut whole, mut fraction]) = ([0; 16], [itoa::Buffer::new(); 2]);
+    let whole = whole.format(rounded / 10_000).as_bytes();
+    let text = &mut text[..whole.len() + 5];
+    text[..whole.len()].copy_from_slice(whole);
+    text[whole.len()..].copy_from_slice(fraction.format(10_000 + rounded % 10_000).as_bytes());
+    text[whole.len()] = b'.';
+    reply.bulk(text);
 }
 
 fn put_point(reply: &mut Encoder<'_>, point: Point) {

@@ -244,11 +244,8 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         // Overwriting the destination's registers loses nothing, because the union already includes them.
         hyperloglog::set_dense(&mut bytes, &union.registers);
     } else {
-        for (index, &count) in union.registers.iter().enumerate() {
-            if count > 0 {
-                hyperloglog::raise(&mut bytes, Observation { index, count }, limit)
-                    .map_err(corrupted)?;
-            }
+        for observation in hyperloglog::observations(&union.registers) {
+            hyperloglog::raise(&mut bytes, observation, limit).map_err(corrupted)?;
         }
     }
     hyperloglog::forget_count(&mut bytes);

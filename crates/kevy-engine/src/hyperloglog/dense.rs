@@ -84,18 +84,63 @@ fn spread(packed: u64) -> u64 {
 
 /// Sets all `registers` to `counts`, none of which exceeds [`MAX`].
 pub(super) fn pack(counts: &[u8], registers: &mut [u8]) {
-    for (counts, packed) in counts
-        .as_chunks::<8>()
-        .0
-        .iter()
-        .zip(registers.as_chunks_mut::<BITS>().0)
-    {
-        let ones = u64::from_le_bytes(*counts);
-        let twos = (ones & 0x003f_003f_003f_003f) | (ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0);
-        let fours = (twos & 0x0000_0fff_0000_0fff) | (twos >> 4 & 0x00ff_f000_00ff_f000);
-        let eight = (fours & 0x00ff_ffff) | (fours >> 8 & 0xffff_ff00_0000);
-        packed.copy_from_slice(&eight.to_le_bytes()[..BITS]);
+    with_wide_vectors(
+        #[inline(always)]
+        || pack_blocks(counts, registers),
+    );
+}
+
+#[inline(always)]
+fn pack_blocks(counts: &[u8], registers: &mut [u8]) {
+    const WORDS: usize = 64;
+    let blocks = registers.as_chunks_mut::<{ WORDS * BITS }>().0;
+    for (counts, block) in (counts.as_chunks::<{ WORDS * 8 }>().0.iter()).zip(blocks) {
+        let mut words = [[0; 8]; WORDS];
+        for (word, counts) in words.iter_mut().zip(counts.as_chunks::<8>().0) {
+            let ones = u64::from_le_bytes(*counts);
+            let twos = (ones & 0x003f_003f_003f_003f) | (ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0);
+            let fours = (twos & 0x0000_0fff_0000_0fff) | (twos >> 4 & 0x00ff_f000_00ff_f000);
+            *word = ((fours & 0x00ff_ffff) | (fours >> 8 & 0xffff_ff00_0000)).to_le_bytes();
+        }
+        // Each word overwrites the two unused bytes of the previous one.
+        for (at, word) in words[..WORDS - 1].iter().enumerate() {
+            block[at * BITS..][..8].copy_from_slice(word);
+        }
+        block[(WORDS - 1) * BITS..].copy_from_slice(&words[WORDS - 1][..BITS]);
     }
+}
+
+/// Counts how many of all registers, with one byte each, hold each value.
+///
+/// A block has few different values, so a pass of vector comparisons for each is faster than an increment for each register.
+pub(super) fn histogram(counts: &[u8]) -> [usize; MAX as usize + 1] {
+    const LANES: usize = 64;
+    debug_assert_eq!(counts.len(), REGISTERS);
+    let mut histogram = [0; MAX as usize + 1];
+    with_wide_vectors(
+        #[inline(always)]
+        || {
+            for block in counts.as_chunks::<{ LANES * 32 }>().0 {
+                let (mut least, mut most) = (MAX, 0);
+                for count in block {
+                    (least, most) = (least.min(*count), most.max(*count));
+                }
+                for value in least..=most.min(MAX) {
+                    let mut sums = [0_u8; LANES];
+                    for lanes in block.as_chunks::<LANES>().0 {
+                        for (sum, count) in sums.iter_mut().zip(lanes) {
+                            *sum = sum.wrapping_add(u8::from(*count == value));
+                        }
+                    }
+                    let total = sums
+                        .iter()
+                        .fold(0_u16, |total, sum| total.wrapping_add((*sum).into()));
+                    histogram[usize::from(value)] += usize::from(total);
+                }
+            }
+        },
+    );
+    histogram
 }
 
 /// The union of many dense `HyperLogLog` values, which are not unpacked one by one.

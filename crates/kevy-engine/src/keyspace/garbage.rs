@@ -102,10 +102,6 @@ impl Keyspace {
     }
 
     /// Frees data other than a whole value, such as a deleted JSON subtree or search index, or queues it for lazy freeing if it is large.
-    #[cfg_attr(
-        not(feature = "all-types"),
-        allow(dead_code, reason = "only some module types have parts")
-    )]
     pub(crate) fn free_lazily(&mut self, part: impl Portable + 'static, bytes: usize) {
         if bytes >= LARGE_VALUE_BYTES {
             self.collect(

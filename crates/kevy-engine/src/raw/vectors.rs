@@ -4,13 +4,13 @@
 pub(crate) fn with_wide_vectors<R>(work: impl FnOnce() -> R) -> R {
     #[cfg(target_arch = "x86_64")]
     {
-        #[target_feature(enable = "avx2")]
+        #[target_feature(enable = "avx2,popcnt")]
         fn run<R>(work: impl FnOnce() -> R) -> R {
             work()
         }
-        cpufeatures::new!(avx2, "avx2");
+        cpufeatures::new!(avx2, "avx2", "popcnt");
         if avx2::get() {
-            // SAFETY: the processor and the kernel support AVX2.
+            // SAFETY: the processor and the kernel support AVX2 and POPCNT.
             return unsafe { run(work) };
         }
     }

@@ -114,9 +114,11 @@ impl Serialized {
     }
 
     /// The value as `DUMP` replies it.
-    pub(crate) fn into_payload(mut self) -> Vec<u8> {
-        self.bytes.insert(0, self.type_byte);
-        payload::seal(self.bytes, self.version)
+    pub(crate) fn into_payload(self) -> Vec<u8> {
+        let mut value = Vec::with_capacity(1 + self.bytes.len() + payload::FOOTER_BYTES);
+        value.push(self.type_byte);
+        value.extend_from_slice(&self.bytes);
+        payload::seal(value, self.version)
     }
 }
 

@@ -22,7 +22,7 @@ use kevy_proto::resp::ErrorReply;
 const VERSION_LOGGED: u16 = 12;
 const BAD_FORMAT: ErrorReply = ErrorReply::text("ERR Bad data format");
 /// The size of a `DUMP` payload's footer: a 2-byte RDB version and an 8-byte checksum.
-const FOOTER_BYTES: usize = 10;
+pub(super) const FOOTER_BYTES: usize = 10;
 
 /// How payloads and files are checked: CRC-64 as Redis has it.
 pub(super) const CHECKSUM: CrcAlgorithm = CrcAlgorithm::Crc64Redis;

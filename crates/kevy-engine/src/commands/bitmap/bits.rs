@@ -2,10 +2,17 @@
 //!
 //! Bit 0 is the highest bit of the first byte, as in Redis.
 
+#![expect(
+    clippy::inline_always,
+    reason = "only inlined code gets the wide vectors"
+)]
+
+use crate::raw::with_wide_vectors;
 use core::ops::Range;
 
 /// The size of a machine word.
 const WORD_BYTES: usize = size_of::<u64>();
+const BLOCK_BYTES: usize = 64;
 
 /// A bitwise operation between strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,13 +24,23 @@ pub(super) enum Operation {
 
 /// Number of set bits.
 pub(super) fn count_ones(bytes: &[u8]) -> u64 {
+    with_wide_vectors(
+        #[inline(always)]
+        || count_by_words(bytes),
+    )
+}
+
+#[inline(always)]
+fn count_by_words(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<WORD_BYTES>();
-    let in_words: u64 = words
-        .iter()
-        .map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()))
-        .sum();
-    let in_rest: u64 = rest.iter().map(|byte| u64::from(byte.count_ones())).sum();
-    in_words + in_rest
+    let mut count = 0;
+    for word in words {
+        count += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    for byte in rest {
+        count += u64::from(byte.count_ones());
+    }
+    count
 }
 
 /// Number of set bits at the positions in `range`, which must lie within `bytes`.
@@ -45,8 +62,8 @@ pub(super) fn find(bytes: &[u8], bit: bool, range: Range<usize>) -> Option<usize
     }
     let (first, last) = (range.start, range.end - 1);
     // XOR with this mask turns the bit sought into a one.
-    let mask = if bit { 0 } else { u64::MAX };
-    let head = (bytes[first / 8] ^ mask as u8) & (0xff >> (first % 8));
+    let mask = if bit { 0 } else { u8::MAX };
+    let head = (bytes[first / 8] ^ mask) & (0xff >> (first % 8));
     let found = if head == 0 {
         let start = first / 8 + 1;
         find_one(&bytes[start..=last / 8], mask).map(|position| start * 8 + position)
@@ -56,15 +73,13 @@ pub(super) fn find(bytes: &[u8], bit: bool, range: Range<usize>) -> Option<usize
     found.filter(|&position| position <= last)
 }
 
-fn find_one(bytes: &[u8], mask: u64) -> Option<usize> {
-    let (words, rest) = bytes.as_chunks::<WORD_BYTES>();
-    let seen = words.iter().map(|word| u64::from_be_bytes(*word) ^ mask);
-    if let Some((index, word)) = seen.enumerate().find(|&(_, word)| word != 0) {
-        return Some(index * 64 + word.leading_zeros() as usize);
-    }
-    let seen = rest.iter().map(|byte| byte ^ mask as u8);
-    let (index, byte) = seen.enumerate().find(|&(_, byte)| byte != 0)?;
-    Some((words.len() * WORD_BYTES + index) * 8 + byte.leading_zeros() as usize)
+fn find_one(bytes: &[u8], mask: u8) -> Option<usize> {
+    // The comparison of a whole block uses vector instructions.
+    let blank = [mask; BLOCK_BYTES];
+    let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter();
+    let skipped = BLOCK_BYTES * blocks.take_while(|block| **block == blank).count();
+    let index = skipped + bytes[skipped..].iter().position(|byte| *byte != mask)?;
+    Some(index * 8 + (bytes[index] ^ mask).leading_zeros() as usize)
 }
 
 /// Combines `source`, padded with zeros, into `target`, which must be at least as long.

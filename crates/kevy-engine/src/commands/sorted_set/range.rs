@@ -8,7 +8,9 @@ use crate::commands::is_option;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::SortedSet;
+use crate::value::sorted_set::Accumulator;
 use crate::{Command, Context};
+use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::command::{Cost, Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -193,12 +195,15 @@ fn zrangestore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     // instead of the command.
     let is_defined =
         !matches!(request.bounds, Bounds::Members(_)) || set.is_some_and(has_one_score);
-    let mut result = SortedSet::default();
-    if let Some(set) = set {
-        for (member, score) in set.range(request.ranks(set), request.reverse) {
-            result.set(member, score, &limits);
+    let range = set.map(|set| set.range(request.ranks(set), request.reverse));
+    let elements: Vec<_> = range.into_iter().flatten().collect();
+    let result = SortedSet::pack(&elements, &limits).unwrap_or_else(|| {
+        let mut all = Accumulator::new(&limits);
+        for (member, score) in elements {
+            all.add(member, score, |_, new| new);
         }
-    }
+        all.into_set()
+    });
     let from = Derivation {
         request: args,
         inputs: args.skip(2).first(1),

@@ -108,10 +108,13 @@ fn remove_range(
         .keyspace
         .edit(key, cx.now, cx.effects, |set: &mut SortedSet, _| {
             let ranks = bounds.ranks(set, false);
-            set.remove_range(ranks.clone());
-            ranks
+            (set.remove_range(ranks.clone()), ranks)
         })?;
-    let ranks = removed.unwrap_or_default();
+    let (detached, ranks) = removed.unwrap_or_default();
+    if let Some(detached) = detached {
+        let bytes = crate::value::Collection::heap_bytes(&detached);
+        cx.keyspace.free_lazily(detached, bytes);
+    }
     if !ranks.is_empty() {
         let (mut first, mut last) = (itoa::Buffer::new(), itoa::Buffer::new());
         let first = first.format(ranks.start).as_bytes();

@@ -12,6 +12,11 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
+/// Removing an element in place takes about as long as moving this many to a new set.
+const REMOVAL_COST: usize = 6;
+/// Fewer elements than this are always removed in place.
+const LEAST_DETACHED: usize = 256;
+
 /// A large sorted set. Every member is stored once; the B+ tree (`ranking`) holds its id.
 #[derive(Clone, Debug)]
 pub(super) struct Large {
@@ -32,14 +37,11 @@ impl Large {
 
     /// Builds a sorted set by sorting `members`.
     pub(super) fn from_members(members: Members) -> Self {
-        let mut large = Self {
+        Self {
+            ranking: Ranking::of_sorted(ordered(&members).into_iter()),
             members,
-            ranking: Ranking::new(),
             capture: Capture::default(),
-        };
-        let ordered = ordered(&large.members);
-        large.ranking.fill(ordered.into_iter());
-        large
+        }
     }
 
     /// Number of elements.
@@ -141,6 +143,26 @@ impl Large {
         self.unrank(id);
         self.forget(id);
         Some(score)
+    }
+
+    /// Moves the elements outside of `ranks` to a new set, if that is faster than removing the others. `self` can then only be dropped.
+    pub(super) fn take_outside(&mut self, ranks: &Range<usize>) -> Option<Self> {
+        let (len, kept) = (self.len(), self.len() - ranks.len());
+        if ranks.len() < LEAST_DETACHED.max(kept / REMOVAL_COST) || self.is_captured() {
+            return None;
+        }
+        let outside =
+            (self.ranking.range(0..ranks.start)).chain(self.ranking.range(ranks.end..len));
+        let members = self.members.take(outside.map(|element| element.id));
+        let elements = (0..kept as u32).map(|id| Element {
+            score: members.score(id),
+            id,
+        });
+        Some(Self {
+            ranking: Ranking::of_sorted(elements),
+            members,
+            capture: Capture::default(),
+        })
     }
 
     /// Removes the elements in `ranks`, which must be in bounds.

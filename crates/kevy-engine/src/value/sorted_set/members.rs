@@ -141,6 +141,27 @@ impl Members {
         id
     }
 
+    /// Moves the members with these ids to a new table, which numbers them in this order. Their slots here are left without a name.
+    pub(super) fn take(&mut self, ids: impl Iterator<Item = u32>) -> Self {
+        let mut new = Self {
+            hasher: self.hasher.clone(),
+            ..Self::new(0)
+        };
+        for id in ids {
+            let slot = &mut self.slots[id as usize];
+            let member = core::mem::take(&mut slot.member);
+            new.member_bytes += member.heap_bytes();
+            new.slots.push(Slot { member, ..*slot });
+        }
+        self.member_bytes -= new.member_bytes;
+        (1..new.len()).for_each(|_| new.buckets.push(NONE));
+        for id in 0..new.len() {
+            let bucket = new.bucket_of(new.slots[id].hash);
+            new.slots[id].next = core::mem::replace(&mut new.buckets[bucket], id as u32);
+        }
+        new
+    }
+
     /// Removes the member with this id. If another member was last, it takes over the id, and its old id is returned.
     pub(super) fn remove(&mut self, id: u32) -> Option<u32> {
         let last = self.slots.len() as u32 - 1;

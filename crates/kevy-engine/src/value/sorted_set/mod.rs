@@ -217,6 +217,7 @@ impl SortedSet {
     }
 
     /// Gives a member a score, adding it if it is missing.
+    #[cfg(test)]
     pub(crate) fn set(&mut self, member: &[u8], score: f64, limits: &EncodingLimits) {
         self.update(member, limits, |_| Some(score));
     }
@@ -250,14 +251,21 @@ impl SortedSet {
         }
     }
 
-    /// Takes out the elements of these ranks.
-    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
+    /// Takes out the elements of these ranks. If they are a large part, they come back as a set that is only fit to be freed.
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) -> Option<Self> {
         let end = ranks.end.min(self.len());
         let ranks = ranks.start.min(end)..end;
         match &mut self.form {
             Form::Packed(packed) => packed.remove_range(&ranks),
-            Form::Large(large) => large.remove_range(&ranks),
+            Form::Large(large) => match large.take_outside(&ranks) {
+                Some(kept) => {
+                    let form = Form::Large(core::mem::replace(large, Box::new(kept)));
+                    return Some(Self { form });
+                }
+                None => large.remove_range(&ranks),
+            },
         }
+        None
     }
 
     /// Calls `visit` for about `count` elements, and returns the next cursor (`None` at the end).
@@ -545,5 +553,28 @@ mod tests {
         set.remove_range(10..49_990);
         assert!(set.heap_bytes() < 20_000, "{}", set.heap_bytes());
         assert_eq!(set.len(), 20);
+    }
+
+    #[test]
+    fn removing_a_large_part_keeps_the_rest_searchable_and_changeable() {
+        let limits = EncodingLimits::default();
+        let name = |number: usize| alloc::format!("{number:>width$}", width = number % 30);
+        for ranks in [0..4000, 100..4900, 1000..5000, 0..5000, 2000..3000] {
+            let mut set = SortedSet::default();
+            (0..5000)
+                .rev()
+                .for_each(|at| set.set(name(at).as_bytes(), at as f64, &limits));
+            assert!(set.remove_range(ranks.clone()).is_some());
+            let kept: Vec<_> = (0..5000).filter(|at| !ranks.contains(at)).collect();
+            assert_eq!(set.len(), kept.len());
+            for (rank, at) in kept.iter().enumerate() {
+                assert_eq!(set.rank(name(*at).as_bytes()), Some((rank, *at as f64)));
+            }
+            (ranks.clone()).for_each(|at| set.set(name(at).as_bytes(), at as f64, &limits));
+            for at in kept {
+                assert_eq!(set.remove(name(at).as_bytes()), Some(at as f64));
+            }
+            assert!((set.elements().map(|(_, score)| score as usize)).eq(ranks));
+        }
     }
 }

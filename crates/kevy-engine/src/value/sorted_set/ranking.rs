@@ -173,12 +173,22 @@ impl Ranking {
         }
     }
 
-    /// Replaces the contents with `elements`, which must be sorted.
-    pub(super) fn fill(&mut self, elements: impl Iterator<Item = Element>) {
-        *self = Self::new();
-        for element in elements {
-            self.insert(element, &|_| Ordering::Less);
+    /// Builds a tree from sorted `elements`, level by level.
+    pub(super) fn of_sorted(elements: impl ExactSizeIterator<Item = Element>) -> Self {
+        let mut level = group(elements, LEAF_ELEMENTS, |elements| {
+            let mut leaf = Leaf::new();
+            elements.for_each(|element| leaf.push(element));
+            Node::Leaf(leaf)
+        });
+        let leaves = level.len().max(1);
+        while level.len() > 1 {
+            level = group(level.into_iter(), CHILDREN, |nodes| {
+                let children = nodes.filter_map(Child::new).collect();
+                Node::Inner(Box::new(Inner { children }))
+            });
         }
+        let root = level.pop().unwrap_or_else(|| Node::Leaf(Leaf::new()));
+        Self { root, leaves }
     }
 
     fn leaf_at(&self, rank: usize) -> (&Leaf, usize) {
@@ -198,6 +208,20 @@ impl Ranking {
             }
         }
     }
+}
+
+/// Divides `items` evenly among the fewest nodes that hold at most `capacity` each.
+fn group<I: ExactSizeIterator>(
+    mut items: I,
+    capacity: usize,
+    node: impl Fn(core::iter::Take<&mut I>) -> Node,
+) -> Vec<Node> {
+    let nodes_left = (1..=items.len().div_ceil(capacity)).rev();
+    let next = |left: usize| {
+        let count = items.len().div_ceil(left);
+        node(items.by_ref().take(count))
+    };
+    nodes_left.map(next).collect()
 }
 
 /// An iterator over a range of ranks.
@@ -447,7 +471,7 @@ mod tests {
     #[test]
     fn ascending_insertions_fill_every_leaf() {
         let mut ranking = Ranking::new();
-        ranking.fill((0..100_000).map(element));
+        (0..100_000).for_each(|number| ranking.insert(element(number), &order_of(number)));
         check_all(&ranking);
         assert_eq!(ranking.leaves, 100_000_usize.div_ceil(LEAF_ELEMENTS));
         assert!(numbers(&ranking, 100_000).into_iter().eq(0..100_000));
@@ -461,6 +485,15 @@ mod tests {
         assert_eq!(ranking.position(&|e| e.id < 70_001), 70_001);
         assert_eq!(ranking.at(70_001), Some(element(70_001)));
         assert_eq!(ranking.at(100_000), None);
+    }
+
+    #[test]
+    fn a_ranking_built_from_sorted_elements_is_valid_at_every_size() {
+        for count in (0..300).chain((300..70_000).step_by(997)) {
+            let ranking = Ranking::of_sorted((0..count).map(element));
+            check_all(&ranking);
+            assert!(numbers(&ranking, count as usize).into_iter().eq(0..count));
+        }
     }
 
     #[test]
@@ -483,8 +516,7 @@ mod tests {
 
     #[test]
     fn iterating_from_both_ends_yields_each_element_once() {
-        let mut ranking = Ranking::new();
-        ranking.fill((0..300).map(element));
+        let ranking = Ranking::of_sorted((0..300).map(element));
         let mut walk = ranking.range(10..290);
         let mut count = 0;
         while let (Some(low), Some(high)) = (walk.next(), walk.next_back()) {
@@ -496,8 +528,7 @@ mod tests {
 
     #[test]
     fn ranges_are_removed_one_leaf_at_a_time() {
-        let mut ranking = Ranking::new();
-        ranking.fill((0..10_000).map(element));
+        let mut ranking = Ranking::of_sorted((0..10_000).map(element));
         let mut ids = Vec::new();
         while ids.len() < 9000 {
             let next = 500 + ids.len() as u32;

@@ -205,23 +205,34 @@ impl Total {
 }
 
 fn section(title: &str, fields: &[(&str, String)]) -> String {
-    format!("# {title}\r\n") + &lines(fields)
+    lines_after(&["# ", title, "\r\n"], fields)
 }
 
 fn lines(fields: &[(&str, String)]) -> String {
-    fields
-        .iter()
-        .fold(String::new(), |mut text, (name, value)| {
-            // Line breaks are replaced, because some values contain text from users or other servers.
-            let _ = write!(text, "{name}:{}\r\n", value.replace(['\r', '\n'], " "));
-            text
-        })
+    lines_after(&[], fields)
+}
+
+fn lines_after(head: &[&str], fields: &[(&str, String)]) -> String {
+    let bytes = (fields.iter()).map(|(name, value)| name.len() + value.len() + 3);
+    let mut text = String::with_capacity(bytes.chain(head.iter().map(|part| part.len())).sum());
+    text.extend(head.iter().copied());
+    for (name, value) in fields {
+        text.push_str(name);
+        text.push(':');
+        // Line breaks are replaced, because some values contain text from users or other servers.
+        if value.bytes().any(|byte| matches!(byte, b'\r' | b'\n')) {
+            text.push_str(&value.replace(['\r', '\n'], " "));
+        } else {
+            text.push_str(value);
+        }
+        text.push_str("\r\n");
+    }
+    text
 }
 
 /// Renders a field with the value 0 for each of the space-separated `names`.
 fn zeros(names: &str) -> String {
-    let fields = names.split(' ').map(|name| (name, "0".to_owned()));
-    lines(&fields.collect::<Vec<_>>())
+    names.replace(' ', ":0\r\n") + ":0\r\n"
 }
 
 fn server(shard: &Shard, total: &Total) -> String {

@@ -55,6 +55,12 @@ impl Leaf {
         Some(right)
     }
 
+    #[inline]
+    pub(super) fn push(&mut self, element: Element) {
+        (self.scores[self.len], self.ids[self.len]) = (element.score, element.id);
+        self.len += 1;
+    }
+
     fn put(&mut self, at: usize, element: Element) {
         self.scores.copy_within(at..self.len, at + 1);
         self.ids.copy_within(at..self.len, at + 1);
