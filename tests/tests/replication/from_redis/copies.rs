@@ -1,6 +1,7 @@
 //! The copy of a Redis is kept when that Redis has lost the data, and is not cut over to while the Redis has later writes.
 
 use super::{await_field, await_replica, field, follow, redis, run_all};
+use kevy_tests::connection::Connection;
 use kevy_tests::contents::run;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::Node;
@@ -24,7 +25,13 @@ fn pair(arguments: &[&str]) -> (Redis, Node) {
     let kevy = Node::standalone(2, "");
     follow(&kevy, redis.port());
     kevy.await_info("master_link_status", "up");
+    await_end_of_fork(&mut primary);
     (redis, kevy)
+}
+
+/// Redis refuses `SAVE` until it has noticed that the child of a full sync has exited.
+fn await_end_of_fork(primary: &mut Connection) {
+    await_field(primary, "rdb_bgsave_in_progress", "0");
 }
 
 fn await_keys(kevy: &Node, count: i64) {
@@ -103,6 +110,7 @@ fn a_replica_goes_on_refusing_an_outdated_redis_after_its_own_restart() {
     let spec = Spec::threads(2).durable().arg("--replicaof").arg(upstream);
     let mut server = spec.clone().start();
     await_field(&mut server.connect(), "master_link_status", "up");
+    await_end_of_fork(&mut primary);
     run_all(&mut primary, "MSET a 1 b 2 c 3 d 4; SAVE; SET e 5");
     await_replica(&mut primary);
     redis.restart(&AT_ONCE);
