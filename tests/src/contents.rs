@@ -131,7 +131,7 @@ fn in_order(reply: &Reply, step: usize) -> String {
 }
 
 /// The fields of `XINFO STREAM` that Redis 7.0 lacks.
-const LATER_FIELDS: [&[u8]; 8] = [
+pub const LATER_FIELDS: [&[u8]; 8] = [
     b"active-time",
     b"idmp-duration",
     b"idmp-maxsize",

@@ -1,7 +1,7 @@
 //! Keys that travel between Redis and kevy by `DUMP` and `RESTORE`, both ways.
 
 use kevy_tests::connection::Connection;
-use kevy_tests::contents::without;
+use kevy_tests::contents::{LATER_FIELDS, without};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Redis, Spec, redis_stands_in};
 
@@ -94,8 +94,7 @@ fn seen(connection: &mut Connection) -> Vec<Reply> {
         ],
         other => panic!("no key: {other}"),
     };
-    // When a consumer was active is told since Redis 7.2.
-    let look = |look: &&str| without(&connection.run(look), &[b"active-time"]);
+    let look = |look: &&str| without(&connection.run(look), &LATER_FIELDS);
     let mut replies: Vec<Reply> = looks.iter().map(look).collect();
     if kind == "set" || kind == "hash" {
         let pairs = if kind == "hash" { 2 } else { 1 };
