@@ -20,6 +20,7 @@ pub const LOW_LIMITS: EncodingLimits = EncodingLimits {
     hll_sparse_max_bytes: 3000,
     stream_node_max_bytes: 4096,
     stream_node_max_entries: 3,
+    stream_retention: kevy_engine::value::stream::Retention { seconds: 1, ids: 2 },
     hash_seed: 0,
 };
 
