@@ -361,6 +361,17 @@ fn a_disabled_command_is_unknown_to_clients_and_scripts() {
         client.run("COMMAND LIST FILTERBY PATTERN flush*").items(),
         []
     );
+    let disabled = client.run("CONFIG GET disabled-commands").items()[1].text();
+    assert_eq!(
+        client.ask(&["CONFIG", "SET", "disabled-commands", &disabled]),
+        Reply::ok()
+    );
+    assert!(
+        client
+            .ask(&["CONFIG", "SET", "disabled-commands", ""])
+            .error()
+            .contains("restart")
+    );
     assert_eq!(client.run("COMMAND INFO flushall").items(), [Reply::Null]);
     assert_eq!(client.run("GET k").text(), "v");
 }

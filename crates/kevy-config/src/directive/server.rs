@@ -286,7 +286,7 @@ pub(super) static ROWS: &[Directive] = &[
             show: |settings| settings.server.disabled_commands.join(" "),
             expects: "names of commands, or nothing",
         },
-        live: Live::Immutable,
+        live: Live::Fixed(RESTART),
         about: "Commands that are unknown to clients and scripts. `rename-command NAME \"\"` adds one.",
         ..ROW
     },
