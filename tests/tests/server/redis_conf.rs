@@ -370,7 +370,7 @@ fn a_disabled_command_is_unknown_to_clients_and_scripts() {
         client
             .ask(&["CONFIG", "SET", "disabled-commands", ""])
             .error()
-            .contains("restart")
+            .contains("immutable")
     );
     assert_eq!(client.run("COMMAND INFO flushall").items(), [Reply::Null]);
     assert_eq!(client.run("GET k").text(), "v");
