@@ -32,7 +32,7 @@ impl Event {
 }
 
 /// One latency spike.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sample {
     /// Unix seconds.
     pub at: i64,
@@ -61,9 +61,11 @@ pub(crate) struct Series {
 impl Series {
     pub(crate) fn add(&mut self, sample: Sample) {
         self.max_millis = self.max_millis.max(sample.millis);
-        match self.samples.back_mut() {
-            Some(last) if last.at == sample.at => last.millis = last.millis.max(sample.millis),
-            Some(_) | None => self.samples.push_back(sample),
+        // Another shard may already have added a sample of the next second.
+        let mut latest = self.samples.iter_mut().rev().take(2);
+        match latest.find(|other| other.at == sample.at) {
+            Some(other) => other.millis = other.millis.max(sample.millis),
+            None => self.samples.push_back(sample),
         }
         if self.samples.len() > SAMPLES_PER_EVENT {
             self.samples.pop_front();
@@ -94,27 +96,6 @@ impl Latencies {
         meant
     }
 
-    /// Merges the series of all shards.
-    pub(crate) fn merged(all: impl IntoIterator<Item = Self>) -> Self {
-        let mut samples: BTreeMap<Event, (Vec<Sample>, u64)> = BTreeMap::new();
-        for (event, series) in all.into_iter().flat_map(|latencies| latencies.0) {
-            let (gathered, max_millis) = samples.entry(event).or_default();
-            gathered.extend(series.samples);
-            *max_millis = (*max_millis).max(series.max_millis);
-        }
-        let series = |(mut samples, max_millis): (Vec<Sample>, u64)| {
-            samples.sort_unstable();
-            let mut series = Series::default();
-            samples.into_iter().for_each(|sample| series.add(sample));
-            series.max_millis = max_millis;
-            series
-        };
-        let merged = samples
-            .into_iter()
-            .map(|(event, found)| (event, series(found)));
-        Self(merged.collect())
-    }
-
     /// The events with their series.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Event, &Series)> {
         self.0.iter().map(|(event, series)| (*event, series))
@@ -130,9 +111,9 @@ impl Latencies {
 
 impl Metrics {
     /// Records a latency sample if the duration reaches `latency-monitor-threshold`.
-    pub(crate) fn note_latency(&mut self, env: &Env, event: Event, took: Duration) {
+    pub(crate) fn note_latency(&self, env: &Env, event: Event, took: Duration) {
         if let Some(sample) = Sample::reaching_threshold(env, took) {
-            self.latencies.add(event, sample);
+            self.latencies().add(event, sample);
         }
     }
 }
@@ -161,16 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn samples_of_all_shards_are_merged_by_time() {
-        let (mut one, mut other) = (Latencies::default(), Latencies::default());
-        one.add(Event::Command, sample(1, 5));
-        one.add(Event::Command, sample(3, 5));
-        other.add(Event::Command, sample(2, 4));
-        other.add(Event::Command, sample(3, 6));
-        other.add(Event::ExpireCycle, sample(3, 6));
-        let mut merged = Latencies::merged([one, other]);
+    fn a_late_sample_joins_its_second_and_resets_name_their_events() {
+        let mut merged = Latencies::default();
+        for (at, millis) in [(1, 5), (2, 4), (1, 6)] {
+            merged.add(Event::Command, sample(at, millis));
+        }
+        merged.add(Event::ExpireCycle, sample(3, 6));
         let (_, series) = merged.named(b"command").unwrap();
-        assert_eq!(series.samples, [sample(1, 5), sample(2, 4), sample(3, 6)]);
+        assert_eq!(series.samples, [sample(1, 6), sample(2, 4)]);
         assert_eq!(
             merged.reset(&[b"command".to_vec(), b"x".to_vec()]),
             [Event::Command]

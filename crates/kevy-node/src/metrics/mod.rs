@@ -28,11 +28,11 @@ pub(crate) struct Metrics {
     stats: Stats,
     stopwatch: Stopwatch,
     histograms: Histograms,
-    latencies: Latencies,
     /// The expected speed of each command, by its index.
     speeds: Box<[Speed]>,
-    /// The slow log, which all shards share.
+    /// All shards share the slow log and the latency spikes.
     slow_log: Arc<Mutex<SlowLog>>,
+    latencies: Arc<Mutex<Latencies>>,
     hot_keys: HotKeys,
     /// A command with at least this many arguments is timed alone.
     alone_from_arguments: usize,
@@ -44,7 +44,7 @@ impl Metrics {
             stats: Stats::new(now),
             stopwatch: Stopwatch::default(),
             histograms: Histograms::default(),
-            latencies: Latencies::default(),
+            latencies: Arc::default(),
             speeds,
             slow_log: Arc::default(),
             hot_keys: HotKeys::default(),
@@ -52,8 +52,13 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn join(&mut self, slow_log: Arc<Mutex<SlowLog>>, survey: SharedSurvey) {
-        self.slow_log = slow_log;
+    pub(crate) fn join(
+        &mut self,
+        slow_log: Arc<Mutex<SlowLog>>,
+        latencies: Arc<Mutex<Latencies>>,
+        survey: SharedSurvey,
+    ) {
+        (self.slow_log, self.latencies) = (slow_log, latencies);
         self.hot_keys.shared = survey;
     }
 
@@ -76,8 +81,8 @@ impl Metrics {
         &self.histograms
     }
 
-    pub(crate) fn latencies(&mut self) -> &mut Latencies {
-        &mut self.latencies
+    pub(crate) fn latencies(&self) -> MutexGuard<'_, Latencies> {
+        self.latencies.lock()
     }
 
     pub(crate) fn slow_log(&self) -> MutexGuard<'_, SlowLog> {

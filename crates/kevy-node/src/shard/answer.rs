@@ -30,16 +30,6 @@ impl Shard {
             Query::Configure => return self.take_settings(caller),
             Query::Control(request) => return self.answer_control(caller, request),
             Query::Ping => Answer::Done,
-            Query::Latencies => Answer::Latencies(Box::new(self.metrics.latencies().clone())),
-            Query::ResetLatencies(names) => {
-                let events = self.metrics.latencies().reset(&names);
-                Answer::Keys(
-                    events
-                        .into_iter()
-                        .map(|event| event.name().into())
-                        .collect(),
-                )
-            }
             Query::Histograms => Answer::Histograms(Box::new(self.metrics.histograms().clone())),
             Query::Sleep(duration) => self.sleep(duration),
             // The asking shard has already reset its own counters and those of the stores.

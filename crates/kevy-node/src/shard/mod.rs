@@ -190,8 +190,11 @@ impl Shard {
         let shared = &self.shared;
         self.env
             .join(Arc::clone(&shared.settings), Arc::clone(&shared.group_id));
-        self.metrics
-            .join(Arc::clone(&shared.slow_log), Arc::clone(&shared.survey));
+        self.metrics.join(
+            Arc::clone(&shared.slow_log),
+            Arc::clone(&shared.latencies),
+            Arc::clone(&shared.survey),
+        );
         self.stores.join(Arc::clone(&shared.stores));
         self.scripts.join(Arc::clone(&shared.scripts));
         self.clients.join(Arc::clone(&shared.clients));

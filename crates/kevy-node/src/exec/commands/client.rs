@@ -253,7 +253,6 @@ fn list(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesM
                 | Answer::Count(_)
                 | Answer::Counts(_)
                 | Answer::Keys(_)
-                | Answer::Latencies(_)
                 | Answer::Histograms(_)
                 | Answer::Failed(_)
                 | Answer::Done => Vec::new(),

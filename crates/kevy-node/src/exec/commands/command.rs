@@ -148,21 +148,25 @@ fn top_level(shard: &Shard) -> impl Iterator<Item = &Named> {
 
 fn all(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
     let mut reply = Encoder::new(reply, session.client.version);
-    reply.array(top_level(shard).count());
+    reply.array(shard.commands.count());
     top_level(shard).for_each(|named| describe(shard, named, &mut reply));
     Ok(Outcome::Replied)
 }
 
 fn count(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    Encoder::new(reply, session.client.version).length(top_level(shard).count());
+    Encoder::new(reply, session.client.version).length(shard.commands.count());
     Ok(Outcome::Replied)
 }
 
 /// Looks a command up by its full name, such as `get` or `client|id`.
 pub(super) fn named<'a>(shard: &'a Shard, name: &[u8]) -> Option<&'a Named> {
-    shard
-        .commands
-        .enabled()
+    let (all, container) = (
+        shard.commands.all(),
+        name.split(|byte| *byte == b'|').next()?,
+    );
+    let container = &all[shard.commands.position(container)?];
+    let subcommands = container.subcommands.iter().map(|index| &all[*index]);
+    (std::iter::once(container).chain(subcommands))
         .find(|named| named.full_name.as_bytes().eq_ignore_ascii_case(name))
 }
 

@@ -163,7 +163,6 @@ impl Total {
             | Answer::Count(_)
             | Answer::Counts(_)
             | Answer::Keys(_)
-            | Answer::Latencies(_)
             | Answer::Histograms(_)
             | Answer::Failed(_)
             | Answer::Done => None,

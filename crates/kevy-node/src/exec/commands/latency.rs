@@ -7,12 +7,11 @@ use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help};
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::exec::parse::command_table::CommandTable;
-use crate::metrics::{Histogram, Histograms, Latencies, Series};
+use crate::metrics::{Histogram, Histograms, Series};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use std::collections::BTreeSet;
 
 /// The command table entry for `LATENCY`.
 pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
@@ -118,21 +117,26 @@ fn named<'a>(events: &Events<'a>, name: &[u8]) -> Option<(&'static str, &'a Seri
     events.iter().copied().find(is_named)
 }
 
-/// Collects the latency events of all shards, merges them, and passes them to `finish`.
-fn ask(finish: impl FnOnce(&Shard, &Events<'_>, &mut Encoder<'_>) + 'static) -> Answered {
-    let finish = Finish::new(move |shard, _, answers, reply| {
-        let all = answers.into_iter().filter_map(Answer::latencies);
-        let merged = Latencies::merged(all);
-        let syncs = shard.durability.sync_stats().latencies.clone();
-        let events = merged.iter().map(|(event, series)| (event.name(), series));
-        let syncs = Some((SYNC_EVENT, &syncs)).filter(|_| !syncs.samples.is_empty());
-        finish(shard, &events.chain(syncs).collect::<Vec<_>>(), reply);
-    });
-    Ok(Outcome::Ask(Query::Latencies, finish))
+/// Lets `write` make the reply from the events.
+fn show(
+    shard: &Shard,
+    session: &Session,
+    reply: &mut BytesMut,
+    write: impl FnOnce(&Events<'_>, &mut Encoder<'_>),
+) -> Outcome {
+    let syncs = shard.durability.sync_stats().latencies.clone();
+    let latencies = shard.metrics.latencies();
+    let events = latencies
+        .iter()
+        .map(|(event, series)| (event.name(), series));
+    let syncs = Some((SYNC_EVENT, &syncs)).filter(|_| !syncs.samples.is_empty());
+    let events: Vec<_> = events.chain(syncs).collect();
+    write(&events, &mut Encoder::new(reply, session.client.version));
+    Outcome::Replied
 }
 
-fn latest(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    ask(|_, latencies, reply| {
+fn latest(shard: &mut Shard, session: &mut Session, _: Args<'_>, out: &mut BytesMut) -> Answered {
+    Ok(show(shard, session, out, |latencies, reply| {
         reply.array(latencies.len());
         for (event, series) in latencies {
             let last = series.samples.back();
@@ -142,13 +146,17 @@ fn latest(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answ
             reply.integer(last.map_or(0, |sample| sample.millis as i64));
             reply.integer(series.max_millis as i64);
         }
-    })
+    }))
 }
 
-fn history(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    let name = args.at(2).to_vec();
-    ask(move |_, latencies, reply| {
-        let Some((_, series)) = named(latencies, &name) else {
+fn history(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    out: &mut BytesMut,
+) -> Answered {
+    Ok(show(shard, session, out, |latencies, reply| {
+        let Some((_, series)) = named(latencies, args.at(2)) else {
             return reply.array(0);
         };
         reply.array(series.samples.len());
@@ -157,45 +165,40 @@ fn history(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
             reply.integer(sample.at);
             reply.integer(sample.millis as i64);
         }
-    })
+    }))
 }
 
-fn graph(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    let name = args.at(2).to_vec();
-    ask(
-        move |shard, latencies, reply| match named(latencies, &name) {
+fn graph(shard: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut BytesMut) -> Answered {
+    let (name, now) = (args.at(2), shard.env.now().unix.0.div_euclid(1000));
+    Ok(show(shard, session, out, |latencies, reply| {
+        match named(latencies, name) {
             Some((event, series)) => {
-                let now = shard.env.now().unix.0.div_euclid(1000);
-                let text = graph::draw(event, series, now);
-                reply.verbatim(b"txt", text.as_bytes());
+                reply.verbatim(b"txt", graph::draw(event, series, now).as_bytes())
             }
             None => reply.error(&ErrorReply::quoting(
                 "ERR No samples available for event '",
-                &name,
+                name,
                 "'",
             )),
-        },
-    )
+        }
+    }))
 }
 
-fn doctor(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    ask(|shard, latencies, reply| {
+fn doctor(shard: &mut Shard, session: &mut Session, _: Args<'_>, out: &mut BytesMut) -> Answered {
+    Ok(show(shard, session, out, |latencies, reply| {
         let text = report::write(latencies, &shard.env.settings().monitoring);
         reply.verbatim(b"txt", text.as_bytes());
-    })
+    }))
 }
 
-fn reset(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn reset(shard: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut BytesMut) -> Answered {
     let names: Vec<_> = args.skip(2).iter().map(<[u8]>::to_vec).collect();
     let is_sync = |name: &Vec<u8>| name.eq_ignore_ascii_case(SYNC_EVENT.as_bytes());
     let had_syncs = (names.is_empty() || names.iter().any(is_sync))
         && std::mem::take(&mut shard.durability.sync_stats().latencies) != Series::default();
-    let finish = Finish::new(move |_, _, answers, reply| {
-        let names = answers.into_iter().flat_map(Answer::keys);
-        reply.length(names.collect::<BTreeSet<_>>().len() + usize::from(had_syncs));
-    });
-    let query = Query::ResetLatencies(names);
-    Ok(Outcome::Ask(query, finish))
+    let count = shard.metrics.latencies().reset(&names).len() + usize::from(had_syncs);
+    Encoder::new(out, session.client.version).length(count);
+    Ok(Outcome::Replied)
 }
 
 fn histogram(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {

@@ -3,7 +3,7 @@
 use super::info::Total;
 use super::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::clients::Session;
-use crate::exec::control::query::{Finish, Query};
+use crate::exec::control::query::{Finish, Query, Reach};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Tip;
@@ -171,6 +171,7 @@ fn stats(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answe
         }
         after.iter().for_each(|figure| put(figure, reply));
     });
+    let finish = finish.reaching(Reach::Outdated);
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
 }
 

@@ -275,7 +275,6 @@ fn pairs() -> Finish {
                 | Answer::Clients(_)
                 | Answer::Count(_)
                 | Answer::Counts(_)
-                | Answer::Latencies(_)
                 | Answer::Histograms(_)) => words.extend(answer.keys()),
             }
         }

@@ -5,7 +5,7 @@ use super::summary::Summary;
 use crate::base::{Reply, Slot};
 use crate::clients::{PauseMode, Session};
 use crate::durability::{SaveKind, SaveReport};
-use crate::metrics::{Histograms, Latencies};
+use crate::metrics::Histograms;
 use crate::replication::{ReplicaQuestion, ReplicationReport, RoleRequest};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
@@ -33,10 +33,6 @@ pub(crate) enum Query {
     Configure,
     /// Only answer, after the preparations that precede every answer.
     Ping,
-    /// Report the shard's latency events.
-    Latencies,
-    /// Reset the named latency events, or all if the list is empty. The answer has the names of those that were reset.
-    ResetLatencies(Vec<Vec<u8>>),
     /// Report the shard's command histograms.
     Histograms,
     /// Block the shard's thread for this long (`DEBUG SLEEP`).
@@ -94,8 +90,6 @@ pub(crate) enum Answer {
     Counts(Vec<usize>),
     /// Keys, or other names.
     Keys(Vec<Vec<u8>>),
-    /// The shard's latency events.
-    Latencies(Box<Latencies>),
     /// The shard's command histograms.
     Histograms(Box<Histograms>),
     /// The query failed.
@@ -161,14 +155,6 @@ impl Answer {
     pub(crate) fn replication_report(self) -> Option<ReplicationReport> {
         match self {
             Self::Summary(summary) => Some(summary.replication),
-            _ => None,
-        }
-    }
-
-    /// The latency events, if the answer has them.
-    pub(crate) fn latencies(self) -> Option<Latencies> {
-        match self {
-            Self::Latencies(latencies) => Some(*latencies),
             _ => None,
         }
     }

@@ -11,8 +11,8 @@ use crate::exec::IndexBuilds;
 use crate::exec::batch::{Queues, ReplayFaults};
 use crate::group::Group;
 use crate::jobs::SharedJobs;
-use crate::metrics::SlowLog;
 use crate::metrics::hot_keys::SharedSurvey;
+use crate::metrics::{Latencies, SlowLog};
 use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
@@ -31,6 +31,7 @@ pub(crate) struct Shared {
     /// The first request that a store could not replay, until shard 0 takes it.
     pub(in crate::exec) replay_faults: ReplayFaults,
     pub(crate) slow_log: Arc<Mutex<SlowLog>>,
+    pub(crate) latencies: Arc<Mutex<Latencies>>,
     pub(crate) survey: SharedSurvey,
     pub(crate) scripts: Arc<SharedScripts>,
     pub(crate) jobs: Arc<SharedJobs>,
@@ -58,6 +59,7 @@ impl Shared {
             queues: Queues::new(shards),
             replay_faults: ReplayFaults::default(),
             slow_log: Arc::default(),
+            latencies: Arc::default(),
             survey: Arc::default(),
             scripts: Arc::default(),
             jobs: Arc::default(),

@@ -320,6 +320,11 @@ impl CommandTable {
         })
     }
 
+    /// The number of top-level commands that are not disabled.
+    pub(crate) fn count(&self) -> usize {
+        self.rows.by_name.len() - self.disabled.len()
+    }
+
     /// The table index of the top-level command `name`, ignoring case.
     pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
         let mut lower = [0; LONGEST_NAME];
