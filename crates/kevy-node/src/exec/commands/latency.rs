@@ -173,7 +173,7 @@ fn graph(shard: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
     Ok(show(shard, session, out, |latencies, reply| {
         match named(latencies, name) {
             Some((event, series)) => {
-                reply.verbatim(b"txt", graph::draw(event, series, now).as_bytes())
+                reply.verbatim(b"txt", graph::draw(event, series, now).as_bytes());
             }
             None => reply.error(&ErrorReply::quoting(
                 "ERR No samples available for event '",
