@@ -141,6 +141,23 @@ const REDIS_8: &[Rule] = &[
     (Known::State, |case| {
         case.is(&["CONFIG"]) && case.redis.ends_with(b"between 1 and 64 inclusive\r\n")
     }),
+    // In a small list, Redis 8 looks only at the low 32 bits of the index, and overwrites an element that was not meant.
+    (Known::State, |case| {
+        let index = (case.args.get(2)).and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+        case.is(&["LSET"])
+            && index.is_some_and(|index: i64| i32::try_from(index).is_err())
+            && case.redis == b"+OK\r\n"
+            && case.kevy_says("-ERR index out of range")
+    }),
+    // Redis 8 counts a producer whose only entry an exhausted stream has refused.
+    (Known::Reply, |case| {
+        let mentions = |word: &str| case.before.iter().any(|step| has(step, word));
+        let rest = |reply| without_values(String::from_utf8_lossy(reply).into(), &["pids-tracked"]);
+        case.is(&["XINFO"])
+            && mentions("18446744073709551615-18446744073709551615")
+            && (mentions("IDMP") || mentions("IDMPAUTO"))
+            && rest(case.redis) == rest(case.kevy)
+    }),
     // Which entries are idle the longest, and for how long, depends on the millisecond of each delivery.
     (Known::State, |case| {
         let is_served = |reply: &[u8]| !reply.starts_with(b"-");
@@ -308,7 +325,11 @@ fn without_counters(reply: &[u8]) -> String {
         let pair = format!("{:?}, {:?}", Reply::bulk(name), Reply::Integer(default));
         text = (text.replace(&format!("({pair}), "), "")).replace(&format!("{pair}, "), "");
     }
-    for name in ["entries-read", "lag"] {
+    without_values(text, &["entries-read", "lag"])
+}
+
+fn without_values(mut text: String, names: &[&str]) -> String {
+    for name in names {
         let name = format!("{:?}, ", Reply::bulk(name));
         let mut parts = text.split(&name);
         let first = parts.next().unwrap_or_default();
