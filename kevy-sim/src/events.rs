@@ -43,6 +43,8 @@ pub(crate) fn subscribe(
             marks.note_refused(client);
         } else if let NodeEvent::ShutdownExtended = event {
             marks.note_extended_shutdown(name);
+        } else if let NodeEvent::Loaded = event {
+            marks.note_loaded(name);
         } else if let NodeEvent::MixedCopyForced = event {
             marks.note_mixed_copy();
         } else if let NodeEvent::BacklogRead { has_failed } = event {

@@ -246,6 +246,8 @@ pub struct Marks {
     mixed_copies: Cell<u32>,
     /// The nodes that have extended their shutdown since this was last asked.
     extended_shutdowns: RefCell<BTreeSet<String>>,
+    /// The nodes that have loaded their data since this was last asked.
+    loaded: RefCell<BTreeSet<String>>,
     /// How often a connection has moved to another shard.
     moves: Cell<u64>,
     backlog_reads: Cell<(u64, u64)>,
@@ -263,6 +265,7 @@ impl Default for Marks {
             refused: RefCell::default(),
             mixed_copies: Cell::new(0),
             extended_shutdowns: RefCell::default(),
+            loaded: RefCell::default(),
             moves: Cell::new(0),
             backlog_reads: Cell::default(),
             unexpected: OnceCell::new(),
@@ -299,6 +302,14 @@ impl Marks {
 
     pub(crate) fn take_extended_shutdown(&self, node: &str) -> bool {
         self.extended_shutdowns.borrow_mut().remove(node)
+    }
+
+    pub(crate) fn note_loaded(&self, node: &str) {
+        self.loaded.borrow_mut().insert(node.into());
+    }
+
+    pub(crate) fn take_loaded(&self, node: &str) -> bool {
+        self.loaded.borrow_mut().remove(node)
     }
 
     pub(crate) fn note_mixed_copy(&self) {

@@ -105,9 +105,11 @@ impl<P: Scene> Troubles<P> {
             }
             if !sim.is_host_running(name_of(member)) {
                 self.take_down(sim, member, false, exit.down_for);
-                // A failing disk may keep a member from closing its logs.
+                // A failing disk may keep a member from closing its logs. One that exits while it loads leaves them as they were.
                 let disk = self.nodes[member].disk.as_ref();
-                if disk.is_some_and(|disk| disk.stalls.is_healthy_since(exit.running_since)) {
+                if disk.is_some_and(|disk| disk.stalls.is_healthy_since(exit.running_since))
+                    && self.play.context().marks.take_loaded(name_of(member))
+                {
                     self.exited.push(member);
                 }
                 self.meet(Mark::Terminated);

@@ -295,6 +295,7 @@ impl<P: Scene> Troubles<P> {
     fn start(&mut self, sim: &mut World, member: usize) {
         self.work_on(sim, member);
         self.exited.retain(|exited| *exited != member);
+        self.play.context().marks.take_loaded(name_of(member));
         self.record_remedy(sim, "start", member, "");
         self.down.retain(|down| *down != member);
         self.play.started(sim.elapsed(), member);

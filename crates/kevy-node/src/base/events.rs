@@ -53,6 +53,8 @@ pub enum NodeEvent<'a> {
     RenameStaged,
     /// Recovery found a partial frame at the end of the log.
     TornTail,
+    /// The data is loaded and the log is open, so a shutdown closes it.
+    Loaded,
     /// A shutdown waits beyond `shutdown-timeout`, because the only other copy is catching up.
     ShutdownExtended,
     /// A replica has stopped serving reads, because its keys are to be replaced.

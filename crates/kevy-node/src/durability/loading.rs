@@ -330,6 +330,7 @@ impl Durability {
         let (loading, mut log) = (self.loading.take()?, self.own_log()?);
         let now = env.now().monotonic;
         log.is_serving = true;
+        env.emit(NodeEvent::Loaded);
         log.journal
             .settle_earlier_runs(now, Log::time_of_frame(env));
         tracing::info!(
