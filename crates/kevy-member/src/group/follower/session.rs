@@ -12,7 +12,7 @@ use super::{Upstream, note_progress};
 use crate::group::Host;
 use crate::group::context::{Context, RECORDS_BYTES, in_stream};
 use crate::group::links::Role;
-use crate::group::placement::is_former_copy_needed;
+use crate::group::placement::{is_former_copy_needed, writer};
 use crate::group::table::Selection;
 use crate::keys::{entries_of, first_key};
 use crate::{Durability, LinkId, Notice};
@@ -197,9 +197,11 @@ impl Session {
                 "the connection to {} ended: {fault}",
                 cx.peers().id(self.upstream.member)
             ))),
+            // The connection and the lease can both outlast the writer, which may have restarted without its data. So its latest
+            // heartbeat must say that it still writes.
             None if self.has_nothing_to_save()
                 && self.is_unwanted(cx)
-                && cx.domain(self.scope).leader(cx.peers()).is_some() =>
+                && writer(cx, self.scope).is_some() =>
             {
                 Err(End::Unwanted)
             }
