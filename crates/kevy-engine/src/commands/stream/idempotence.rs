@@ -81,22 +81,8 @@ impl<'a> Origin<'a> {
         Ok(true)
     }
 
-    /// The message id. That of `IDMPAUTO` is a hash of the entry's fields and values, in which their order does not matter.
     fn message(self, pairs: Args<'_>) -> Cow<'a, [u8]> {
-        let hash = |at: usize| {
-            let mut hasher = Xxh3::new();
-            hasher.update(&(pairs.at(at).len() as u64).to_le_bytes());
-            hasher.update(pairs.at(at));
-            hasher.update(pairs.at(at + 1));
-            hasher.digest128()
-        };
-        let sum = || {
-            (0..pairs.len())
-                .step_by(2)
-                .map(hash)
-                .fold(0, u128::wrapping_add)
-        };
-        (self.message).map_or_else(|| Vec::from(sum().to_le_bytes()).into(), Cow::Borrowed)
+        (self.message).map_or_else(|| hash_of(pairs).into(), Cow::Borrowed)
     }
 
     /// Runs an `XADD` with this option. `add` adds the entry, unless the message is a duplicate.
@@ -139,6 +125,26 @@ impl<'a> Origin<'a> {
         }
         Ok(entry)
     }
+}
+
+/// The message id of `IDMPAUTO`: a hash of the entry's fields and values, in which their order does not matter.
+///
+/// Redis stores these ids in its files, so a retry after a migration is recognized only if both servers derive the same bytes.
+fn hash_of(pairs: Args<'_>) -> Vec<u8> {
+    let (mut sums, mut parity) = ([0_u64; 2], [0_u64; 2]);
+    for at in (0..pairs.len()).step_by(2) {
+        let (mut hasher, field) = (Xxh3::new(), pairs.at(at));
+        hasher.update(field);
+        hasher.update(&(field.len() as u64).to_le_bytes());
+        hasher.update(pairs.at(at + 1));
+        let hash = hasher.digest128();
+        for (index, half) in [hash as u64, (hash >> 64) as u64].into_iter().enumerate() {
+            sums[index] = sums[index].wrapping_add(half);
+            parity[index] ^= half;
+        }
+    }
+    let half = |index: usize| (sums[index] ^ parity[1 - index].rotate_left(1)).to_le_bytes();
+    [half(0), half(1)].concat()
 }
 
 /// Makes the stream at `key` remember the entry of a message.
