@@ -116,3 +116,8 @@ fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_co
 fn a_rollout_goes_on_when_an_edit_leaves_a_winner_without_its_majority() {
     pinned(&scopes(17_005_316), "outvoted_winner_is_not_awaited");
 }
+
+#[test]
+fn the_target_of_a_move_keeps_the_only_copy_when_the_source_returns_empty() {
+    pinned(&scopes(1_870_109_348), "unwanted_copy_outlasts_its_writer");
+}

@@ -17,6 +17,7 @@ use crate::group::table::Selection;
 use crate::keys::{entries_of, first_key};
 use crate::{Durability, LinkId, Notice};
 use bytes::Bytes;
+use kevy_elect::mark;
 use kevy_elect::scope::ScopeIndex;
 use kevy_engine::keyspace::is_hidden_piece;
 use kevy_proto::domain::{Contents, Frame, History, Position, Purpose, Spool, Subscription};
@@ -197,13 +198,16 @@ impl Session {
                 "the connection to {} ended: {fault}",
                 cx.peers().id(self.upstream.member)
             ))),
-            // The connection and the lease can both outlast the writer, which may have restarted without its data. So its latest
-            // heartbeat must say that it still writes.
-            None if self.has_nothing_to_save()
-                && self.is_unwanted(cx)
-                && writer(cx, self.scope).is_some() =>
-            {
-                Err(End::Unwanted)
+            None if self.has_nothing_to_save() && self.is_unwanted(cx) => {
+                // The connection and the lease can both outlast the writer, which may have restarted without its data. So its latest
+                // heartbeat must say that it still writes.
+                let has_writer = writer(cx, self.scope).is_some();
+                mark!(unwanted_copy_outlasts_its_writer if !has_writer && cx.domain(self.scope).leader(cx.peers()).is_some());
+                if has_writer {
+                    Err(End::Unwanted)
+                } else {
+                    Ok(())
+                }
             }
             None => Ok(()),
         }
