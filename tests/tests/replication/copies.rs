@@ -4,7 +4,7 @@ use kevy_tests::contents::run;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::Spec;
+use kevy_tests::server::{Server, Spec};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -78,6 +78,31 @@ fn a_promotion_survives_restarts_and_snapshots_until_replicaof() {
     replica.stop();
     replica.start_again();
     replica.await_info("master_link_status", "up");
+}
+
+#[test]
+fn a_promoted_server_follows_its_configured_primary_once_that_has_taken_the_role_back() {
+    let first = Spec::threads(2).durable().start();
+    let primary = format!("127.0.0.1 {}", first.port());
+    let spec = || Spec::threads(2).durable().arg("--replicaof").arg(&primary);
+    let second = spec().start();
+    run(&mut first.connect(), "SET k first");
+    let shows = |server: &Server, value: &str| {
+        poll(|| (server.connect().run("GET k") == Reply::bulk(value)).then_some(())).expect(value);
+    };
+    shows(&second, "first");
+    run(&mut second.connect(), "REPLICAOF NO ONE");
+    run(&mut second.connect(), "SET k second");
+    let follow_second = format!("REPLICAOF 127.0.0.1 {}", second.port());
+    run(&mut first.connect(), &follow_second);
+    shows(&first, "second");
+
+    let (_, directory) = second.stop(Signal::KILL);
+    run(&mut first.connect(), "REPLICAOF NO ONE");
+    run(&mut first.connect(), "SET k third");
+    let second = spec().start_in(directory);
+    shows(&second, "third");
+    assert!(matches!(second.connect().run("SET k x"), Reply::Error(_)));
 }
 
 #[test]

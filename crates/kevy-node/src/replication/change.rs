@@ -11,6 +11,7 @@
 //! role.
 
 mod answer;
+mod restart;
 
 use super::events::{Event, Notice};
 use super::messages::{NodeMessage, ShardMessage};
@@ -21,7 +22,7 @@ use crate::base::{Caller, Env};
 
 use crate::group::FailoverState;
 use kevy_proto::election::NodeId;
-use kevy_proto::replication::Epoch;
+use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
@@ -60,6 +61,8 @@ pub(super) struct Change {
 pub(super) enum Step {
     /// The other node is asked for its replication port, or before a cut-over whether it is up.
     Asking,
+    /// A promoted server has restarted, and asks its configured primary whether that has taken over from this branch.
+    Checking(HistoryId),
     /// Waits until `left` more shards have paused their clients' writes, so that those writes wait for the failover instead of being
     /// refused.
     Holding { left: u16, next: Next, to: String },
@@ -172,6 +175,7 @@ impl Replication {
                 if matches!(next, Next::GiveTo(_)));
         is_failover.then_some(match change.step {
             Step::Asking
+            | Step::Checking(_)
             | Step::Holding { .. }
             | Step::Fencing { .. }
             | Step::HandingOver { .. } => FailoverState::WaitingForSync,
@@ -202,6 +206,7 @@ impl Replication {
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         match change.filter(|change| is_overdue(change)).map(|change| (&change.role_request, &change.step)) {
             None => {}
+            Some((_, Step::Checking(_))) => self.stay_promoted(),
             Some((RoleRequest::Lead { .. }, step @ (Step::Stopping(_) | Step::AwaitingMajority))) => {
                 // The record of the cut-over cannot be recalled from the network, so its outcome is as uncertain as that of a write.
                 let why = if *step == Step::AwaitingMajority { UNCONFIRMED } else { UNREPLICATED };

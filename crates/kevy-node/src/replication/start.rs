@@ -24,6 +24,8 @@ impl Replication {
     ) -> Option<Self> {
         let provenance = Provenance::recover(recovered.as_mut(), cx.env.settings());
         let is_doubtful = recovered.as_ref().is_some_and(Position::is_doubtful);
+        let last_branch =
+            (recovered.as_ref()).and_then(|position| Some(position.history.tip()?.id));
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
@@ -39,7 +41,12 @@ impl Replication {
                 "Starting as a primary: this server was promoted, and following {} again would discard the later writes. Remove that primary from the configuration, or send REPLICAOF to follow it all the same",
                 settings.upstream.as_deref().unwrap_or_default()
             );
-            return Some(Self::lead_from(cx, shared, recovered, provenance));
+            let configured = settings.upstream.as_deref().and_then(by_client_port);
+            let mut primary = Self::lead_from(cx, shared, recovered, provenance);
+            if let Some((configured, branch)) = configured.zip(last_branch) {
+                primary.ask_for_successor(cx.env, configured, branch);
+            }
+            return Some(primary);
         }
         let successor = provenance.successor();
         if let Some(successor) = &successor {

@@ -22,6 +22,9 @@ impl Replication {
             return;
         };
         match (change.step.clone(), change.role_request.clone(), answer) {
+            (Step::Checking(branch), role_request, _) => {
+                self.follow_if_succeeded(env, &role_request, branch, answer.unwrap_or_default());
+            }
             (Step::Asking, RoleRequest::Lead { .. }, _) => {
                 self.cut_over_unless_reachable(env, answer.is_ok());
             }
@@ -71,7 +74,7 @@ impl Replication {
         }
     }
 
-    fn take_port_base(&mut self, env: &Env, role_request: &RoleRequest, text: &[u8]) {
+    pub(super) fn take_port_base(&mut self, env: &Env, role_request: &RoleRequest, text: &[u8]) {
         let (RoleRequest::Follow { host, port } | RoleRequest::FailOver { host, port, .. }) =
             role_request
         else {
