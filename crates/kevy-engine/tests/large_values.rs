@@ -288,13 +288,42 @@ fn removed_large_collections_are_queued_for_lazy_freeing() {
     for (kind, (number, remove)) in COLLECTIONS.iter().cycle().zip(removals.iter().enumerate()) {
         let mut keyspace = Keyspace::new(1);
         keyspace.want_garbage(true);
-        fill(&mut keyspace, kind, "big", 1000);
+        fill(
+            &mut keyspace,
+            kind,
+            "big",
+            if *kind == "list" { 5000 } else { 1000 },
+        );
         fill(&mut keyspace, "set", "small", 10);
         run(&mut keyspace, "PEXPIREAT big 1800000000000");
         remove(&mut keyspace);
         assert_eq!(garbage_values(&mut keyspace), 1, "removal {number}");
         run(&mut keyspace, "DEL big small");
         assert_eq!((keyspace.has_garbage(), keyspace.used_bytes()), (false, 0));
+    }
+}
+
+#[test]
+fn a_large_trimmed_part_is_queued_for_lazy_freeing() {
+    for (kind, line, queued) in [
+        ("list", "LTRIM big 10 19", 1),
+        ("list", "LTRIM big 500 -1", 0),
+        ("stream", "XTRIM big MAXLEN 10", 1),
+        ("stream", "XADD big MAXLEN 10 * f v", 1),
+        ("stream", "XTRIM big MAXLEN 5500", 0),
+        ("zset", "ZREMRANGEBYRANK big 10 -1", 1),
+        ("zset", "ZREMRANGEBYRANK big 2000 2999", 1),
+        ("zset", "ZREMRANGEBYRANK big 0 9", 0),
+    ] {
+        let mut keyspace = Keyspace::new(1);
+        keyspace.want_garbage(true);
+        fill(&mut keyspace, kind, "big", 6000);
+        let before = keyspace.used_bytes();
+        run(&mut keyspace, line);
+        assert_eq!(garbage_values(&mut keyspace), queued, "{line}");
+        assert!(keyspace.used_bytes() < before, "{line}");
+        run(&mut keyspace, "DEL big");
+        assert_eq!(keyspace.used_bytes(), 0, "{line}");
     }
 }
 

@@ -10,6 +10,8 @@ use core::mem::take;
 
 /// Values of at least this size are too slow to free or serialize inline, during a command.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 * 1024;
+/// The nodes of a list or a stream take kilobytes each. Below this size, freeing them is faster than waking another thread.
+const LARGE_NODES_BYTES: usize = 256 * 1024;
 /// The queue for lazy freeing holds at most this many bytes more than the keyspace used when the queue was last empty.
 /// Further values are freed inline, which bounds the memory of a script that builds and deletes values in a loop.
 const GARBAGE_SLACK_BYTES: usize = 64 * 1024 * 1024;
@@ -96,7 +98,8 @@ impl Keyspace {
     pub(super) fn throw_away(&mut self, entry: Entry) {
         let bytes = entry.memory_bytes();
         // A string is freed at once, since it is a single allocation whatever its size.
-        if bytes >= LARGE_VALUE_BYTES && !entry.is_string() {
+        let is_few_nodes = || bytes < LARGE_NODES_BYTES && entry.type_name() == "list";
+        if bytes >= LARGE_VALUE_BYTES && !entry.is_string() && !is_few_nodes() {
             self.collect(Content::Value { _entry: entry }, bytes);
         }
     }
@@ -110,6 +113,14 @@ impl Keyspace {
                 },
                 bytes,
             );
+        }
+    }
+
+    /// As [`Keyspace::free_lazily`], for nodes that were trimmed off a list or a stream.
+    #[inline]
+    pub(crate) fn free_nodes(&mut self, nodes: impl Portable + 'static, bytes: usize) {
+        if bytes >= LARGE_NODES_BYTES {
+            self.free_lazily(nodes, bytes);
         }
     }
 

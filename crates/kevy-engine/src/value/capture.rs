@@ -138,14 +138,20 @@ impl<T: CaptureState> Capture<T> {
     }
 
     /// Calls `keep` with data that was just removed from the collection, once for each snapshot or transfer that is
-    /// reading it. The last call gets ownership, so a single snapshot needs no copy.
+    /// reading it. The last call gets ownership, so a single snapshot needs no copy. Returns the data if nothing reads it.
     #[inline]
-    pub(super) fn offer<V: Clone>(&mut self, removed: V, mut keep: impl FnMut(&mut T, Cow<'_, V>)) {
+    pub(super) fn offer<V: Clone>(
+        &mut self,
+        removed: V,
+        mut keep: impl FnMut(&mut T, Cow<'_, V>),
+    ) -> Option<V> {
         let mut states = self.all();
-        if let Some(last) = states.next_back() {
-            states.for_each(|state| keep(state, Cow::Borrowed(&removed)));
-            keep(last, Cow::Owned(removed));
-        }
+        let Some(last) = states.next_back() else {
+            return Some(removed);
+        };
+        states.for_each(|state| keep(state, Cow::Borrowed(&removed)));
+        keep(last, Cow::Owned(removed));
+        None
     }
 
     pub(crate) fn get(&mut self, reader: &Reader) -> Option<&mut T> {

@@ -21,7 +21,9 @@ use crate::heap::allocated;
 use crate::keyspace::{Encoding, Value};
 use crate::mover::Mover;
 use crate::raw::Thin;
+use crate::types::Portable;
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use chunks::Chunks;
 use core::ops::Range;
 use limit::Limit;
@@ -180,7 +182,7 @@ impl List {
 
     /// Removes `count` elements from one end, or all if there are no more.
     pub(crate) fn pop(&mut self, end: End, count: usize, limits: &EncodingLimits) {
-        self.remove_at_end(end, count);
+        self.remove_at_end(end, count, drop);
         self.shrink(limits);
     }
 
@@ -193,7 +195,7 @@ impl List {
             End::Left => End::Right,
             End::Right => End::Left,
         };
-        self.remove_at_end(from, 1);
+        self.remove_at_end(from, 1, drop);
         self.push(to, core::iter::once(element.as_slice()), limits);
         self.shrink(limits);
     }
@@ -260,11 +262,18 @@ impl List {
         removed
     }
 
-    /// Removes all elements but those of `kept`, which must lie within the list.
-    pub(crate) fn trim(&mut self, kept: Range<usize>, limits: &EncodingLimits) {
-        self.remove_at_end(End::Right, self.len() - kept.end);
-        self.remove_at_end(End::Left, kept.start);
+    /// Removes all elements but those of `kept`, which must lie within the list. Returns the removed nodes and their size, for the caller to free.
+    pub(crate) fn trim(
+        &mut self,
+        kept: Range<usize>,
+        limits: &EncodingLimits,
+    ) -> (impl Portable + use<>, usize) {
+        let mut nodes = Vec::new();
+        self.remove_at_end(End::Right, self.len() - kept.end, |node| nodes.push(node));
+        self.remove_at_end(End::Left, kept.start, |node| nodes.push(node));
         self.shrink(limits);
+        let bytes = nodes.iter().map(Packed::heap_bytes).sum();
+        (nodes, bytes)
     }
 
     pub(super) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
@@ -302,7 +311,7 @@ impl List {
         }
     }
 
-    fn remove_at_end(&mut self, end: End, count: usize) {
+    fn remove_at_end(&mut self, end: End, count: usize, removed: impl FnMut(Packed)) {
         let count = count.min(self.len());
         let first = match end {
             End::Left => 0,
@@ -315,7 +324,7 @@ impl List {
         }
         match self.pieces_mut() {
             Pieces::Small(packed) => packed.remove(first, count),
-            Pieces::Large(chunks) => chunks.remove(first..first + count),
+            Pieces::Large(chunks) => chunks.remove(first..first + count, removed),
         }
     }
 

@@ -139,15 +139,16 @@ fn ltrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         .keyspace
         .edit(key, cx.now, cx.effects, |list: &mut List, limits| {
             let before = list.len();
-            list.trim(range_of(start, end, before), limits);
-            before - list.len()
+            let nodes = list.trim(range_of(start, end, before), limits);
+            (before - list.len(), nodes)
         })?;
-    if removed.is_some() {
+    if let Some((removed, (nodes, bytes))) = removed {
+        cx.keyspace.free_nodes(nodes, bytes);
         cx.keyspace.note_event(EventClasses::LIST, "ltrim", key);
         let first = cx.effects.len();
         // Log the `LTRIM` even if nothing was removed, because the trim still counts as a change for `WATCH`.
         cx.effects.emit(&[b"LTRIM", key, args.at(2), args.at(3)]);
-        if removed == Some(0) {
+        if removed == 0 {
             cx.effects.label(first, key, "");
         }
     }

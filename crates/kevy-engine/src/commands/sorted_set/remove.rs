@@ -112,7 +112,7 @@ fn remove_range(
         })?;
     let (detached, ranks) = removed.unwrap_or_default();
     if let Some(detached) = detached {
-        let bytes = crate::value::Collection::heap_bytes(&detached);
+        let bytes = detached.bytes;
         cx.keyspace.free_lazily(detached, bytes);
     }
     if !ranks.is_empty() {

@@ -5,8 +5,8 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::parse_i64;
 use crate::value::EncodingLimits;
-use crate::value::stream::{IdText, Keep, Stream, StreamId, Trim};
-use crate::{Command, Context, Effects, EventClasses};
+use crate::value::stream::{Block, IdText, Keep, Stream, StreamId, Trim};
+use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -78,6 +78,8 @@ pub(super) struct Removal {
     kept_ids: Option<(StreamId, StreamId)>,
     /// The ids removed from each group's pending list, by group name.
     released: Vec<(Vec<u8>, Vec<StreamId>)>,
+    /// The blocks that the trim has removed whole.
+    blocks: Vec<Block>,
 }
 
 impl Removal {
@@ -107,7 +109,8 @@ impl Removal {
             removal.deleted = ids.split_off(oldest);
         }
         let entries = stream.entries_mut();
-        (removal.trimmed, removal.left) = (entries.trim(trim), entries.len());
+        removal.trimmed = entries.trim_into(trim, &mut removal.blocks);
+        removal.left = entries.len();
         let highest = entries.max_deleted_id();
         removal.deleted.retain(|id| entries.delete(*id));
         if entries.max_deleted_id() != highest {
@@ -119,6 +122,13 @@ impl Removal {
 
     fn release_everywhere(&mut self, stream: &mut Stream, ids: &[StreamId]) {
         stream.release_everywhere(ids, |name, ids| self.released.push((name.to_vec(), ids)));
+    }
+
+    /// Frees the removed blocks, in the background if they are many.
+    #[inline]
+    pub(super) fn free(self, keyspace: &mut Keyspace) {
+        let bytes = self.blocks.iter().map(Block::heap_bytes).sum();
+        keyspace.free_nodes(self.blocks, bytes);
     }
 
     /// The number of entries removed.

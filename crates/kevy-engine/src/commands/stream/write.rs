@@ -132,6 +132,7 @@ fn add_entry(
     if added.removal.count() > 0 {
         cx.keyspace.note_event(EventClasses::STREAM, "xtrim", key);
     }
+    added.removal.free(cx.keyspace);
     Ok(Some((added.id, id)))
 }
 
@@ -184,6 +185,7 @@ fn xtrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         cx.keyspace.note_event(EventClasses::STREAM, "xtrim", key);
     }
     cx.reply.integer(removal.count() as i64);
+    removal.free(cx.keyspace);
     Ok(())
 }
 

@@ -162,9 +162,9 @@ impl Chunks {
         self.divide(number, index, limit);
     }
 
-    /// Removes the elements in `range`, which must be in bounds. Fully covered nodes are dropped
-    /// without decoding them.
-    pub(super) fn remove(&mut self, range: Range<usize>) {
+    /// Removes the elements in `range`, which must be in bounds. Fully covered nodes go to `removed`
+    /// without being decoded, unless a snapshot needs them.
+    pub(super) fn remove(&mut self, range: Range<usize>, removed: impl FnMut(Packed)) {
         let mut left = range.len();
         if left == 0 {
             return;
@@ -187,7 +187,7 @@ impl Chunks {
             number += 1;
             index = 0;
         }
-        self.discard(whole);
+        self.discard(whole, removed);
     }
 
     /// Removes up to `most` elements equal to `element`, starting at the end `from`. Returns the
@@ -250,7 +250,7 @@ impl Chunks {
             }
         }
         if self.pieces[number].is_empty() {
-            self.discard(number..number + 1);
+            self.discard(number..number + 1, drop);
         }
     }
 
@@ -279,17 +279,18 @@ impl Chunks {
 
     fn take(&mut self, number: usize) -> Packed {
         let piece = self.change(number, core::mem::take);
-        self.discard(number..number + 1);
+        self.discard(number..number + 1, drop);
         piece
     }
 
-    fn discard(&mut self, numbers: Range<usize>) {
+    fn discard(&mut self, numbers: Range<usize>, mut removed: impl FnMut(Packed)) {
         for (number, piece) in numbers.clone().zip(self.pieces.drain(numbers.clone())) {
             self.len -= piece.len();
             self.piece_bytes -= piece.heap_bytes();
-            self.capture.offer(piece, |capture, piece| {
+            let unwanted = self.capture.offer(piece, |capture, piece| {
                 capture.preserve(number, || piece.into_owned());
             });
+            unwanted.into_iter().for_each(&mut removed);
         }
         for capture in self.capture.all() {
             capture.note_removed(numbers.clone());

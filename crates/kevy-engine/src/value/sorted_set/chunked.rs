@@ -81,6 +81,33 @@ impl<T> Chunked<T> {
         item
     }
 
+    /// Exchanges two items.
+    #[inline]
+    pub(super) fn swap(&mut self, one: usize, other: usize) {
+        match self.pieces.get_disjoint_mut([one / PIECE, other / PIECE]) {
+            Ok([a, b]) => core::mem::swap(&mut a[one % PIECE], &mut b[other % PIECE]),
+            Err(_) => self.pieces[one / PIECE].swap(one % PIECE, other % PIECE),
+        }
+    }
+
+    /// Removes the items from `len` on, and returns them in chunks of no particular order.
+    pub(super) fn split_off(&mut self, len: usize) -> Vec<Vec<T>> {
+        let mut removed = self.pieces.split_off(len.div_ceil(PIECE));
+        if let Some(last) = self.pieces.last_mut() {
+            removed.push(last.split_off((len - 1) % PIECE + 1));
+            shrink(last);
+        }
+        shrink(&mut self.pieces);
+        removed
+    }
+
+    /// All items in order, in slices of at most `most`.
+    pub(super) fn runs_mut(&mut self, most: usize) -> impl Iterator<Item = &mut [T]> {
+        self.pieces
+            .iter_mut()
+            .flat_map(move |piece| piece.chunks_mut(most))
+    }
+
     /// All items in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
         self.pieces.iter().flatten()

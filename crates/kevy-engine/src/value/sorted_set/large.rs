@@ -1,7 +1,7 @@
 //! A large sorted set: a hash table of members, and a B+ tree that orders them.
 
 use super::capture::SortedSetCapture;
-use super::members::Members;
+use super::members::{Members, Slot};
 use super::ranking::{self, Element, Ranking};
 use super::score::compare;
 use crate::Effects;
@@ -12,9 +12,9 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-/// Removing an element in place takes about as long as moving this many to a new set.
-const REMOVAL_COST: usize = 6;
-/// Fewer elements than this are always removed in place.
+/// Removing one element by itself takes about as long as renumbering this many that stay.
+const REMOVAL_COST: usize = 40;
+/// Fewer elements than this are always removed one by one.
 const LEAST_DETACHED: usize = 256;
 
 /// A large sorted set. Every member is stored once; the B+ tree (`ranking`) holds its id.
@@ -23,6 +23,15 @@ pub(super) struct Large {
     members: Members,
     ranking: Ranking,
     capture: Capture<SortedSetCapture>,
+}
+
+/// Elements that have left a set, and are only fit to be freed.
+#[derive(Debug)]
+pub(crate) struct Removed {
+    _slots: Vec<Vec<Slot>>,
+    _ranking: Option<Ranking>,
+    /// About how much memory they hold.
+    pub(crate) bytes: usize,
 }
 
 impl Large {
@@ -145,28 +154,60 @@ impl Large {
         Some(score)
     }
 
-    /// Moves the elements outside of `ranks` to a new set, if that is faster than removing the others. `self` can then only be dropped.
-    pub(super) fn take_outside(&mut self, ranks: &Range<usize>) -> Option<Self> {
-        let (len, kept) = (self.len(), self.len() - ranks.len());
-        if ranks.len() < LEAST_DETACHED.max(kept / REMOVAL_COST) || self.is_captured() {
-            return None;
+    /// Removes the elements in `ranks`, which must be in bounds. If they are many, they are returned for the caller to free.
+    pub(super) fn remove_range(&mut self, ranks: &Range<usize>) -> Option<Removed> {
+        let kept = self.len() - ranks.len();
+        if ranks.len() >= LEAST_DETACHED.max(kept / REMOVAL_COST) && !self.is_captured() {
+            return Some(self.detach(ranks));
         }
-        let outside =
-            (self.ranking.range(0..ranks.start)).chain(self.ranking.range(ranks.end..len));
-        let members = self.members.take(outside.map(|element| element.id));
-        let elements = (0..kept as u32).map(|id| Element {
-            score: members.score(id),
-            id,
-        });
-        Some(Self {
-            ranking: Ranking::of_sorted(elements),
-            members,
-            capture: Capture::default(),
-        })
+        // Each removal from the hash table gives the freed id to the member with the highest id. So the highest id goes first, since
+        // another order could invalidate ids that are still in the list.
+        let mut ids = self.unrank_range(ranks);
+        ids.sort_unstable_by(|a, b| b.cmp(a));
+        ids.into_iter().for_each(|id| self.forget(id));
+        None
     }
 
-    /// Removes the elements in `ranks`, which must be in bounds.
-    pub(super) fn remove_range(&mut self, ranks: &Range<usize>) {
+    /// Removes the elements in `ranks` by a few sequential passes over those that stay.
+    fn detach(&mut self, ranks: &Range<usize>) -> Removed {
+        let (before, len) = (self.heap_bytes(), self.len());
+        let kept = len - ranks.len();
+        let ranking = if ranks.len() > kept {
+            let mut outside =
+                (self.ranking.range(0..ranks.start)).chain(self.ranking.range(ranks.end..len));
+            let outside = (0..kept).map(|_| outside.next().expect("that many stay"));
+            let new = Ranking::of_sorted(outside);
+            Some(core::mem::replace(&mut self.ranking, new))
+        } else {
+            self.unrank_range(ranks);
+            None
+        };
+        // The members that stay must have the lowest ids. Each with a higher one trades slots with a removed member.
+        let mut is_taken = alloc::vec![false; kept];
+        self.ranking.renumber(&mut |id| {
+            if let Some(is_taken) = is_taken.get_mut(id as usize) {
+                *is_taken = true;
+            }
+            id
+        });
+        let mut vacant = (0..kept as u32).filter(|id| !is_taken[*id as usize]);
+        self.ranking.renumber(&mut |id| {
+            if (id as usize) < kept {
+                return id;
+            }
+            let new = vacant.next().expect("as many low ids were removed");
+            self.members.swap(id, new);
+            new
+        });
+        Removed {
+            _slots: self.members.split_off(kept),
+            _ranking: ranking,
+            bytes: before.saturating_sub(self.heap_bytes()),
+        }
+    }
+
+    /// Takes the elements in `ranks` out of the tree, a leaf at a time, and returns their ids.
+    fn unrank_range(&mut self, ranks: &Range<usize>) -> Vec<u32> {
         let mut ids = Vec::with_capacity(ranks.len());
         while let Some(first) = self.ranking.at(ranks.start)
             && ids.len() < ranks.len()
@@ -175,10 +216,7 @@ impl Large {
             let order = order(&self.members, first.id);
             self.ranking.remove(left, &order, &mut ids);
         }
-        // Now remove the members from the hash table, highest id first. Each removal gives the freed id to the member
-        // with the highest id, so another order could invalidate ids that are still in the list.
-        ids.sort_unstable_by(|a, b| b.cmp(a));
-        ids.into_iter().for_each(|id| self.forget(id));
+        ids
     }
 
     /// Saves the old score of member `id` for running snapshots and transfers. Must be called

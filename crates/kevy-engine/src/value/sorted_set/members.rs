@@ -15,7 +15,8 @@
 
 use super::chunked::Chunked;
 use crate::mover::Mover;
-use crate::raw::CompactBytes;
+use crate::raw::{CompactBytes, prefetch};
+use alloc::vec::Vec;
 use core::hash::{BuildHasher, Hasher};
 use foldhash::quality::FixedState;
 
@@ -24,10 +25,12 @@ const NONE: u32 = u32::MAX;
 /// A scan step visits at most this many buckets per requested element, which bounds its work when
 /// most buckets are empty.
 const BUCKETS_PER_ELEMENT: usize = 10;
+/// How many slots are chained in one step when all chains are rebuilt.
+const LINKED_TOGETHER: usize = 64;
 
 /// One member, in 28 bytes.
 #[derive(Clone, Debug)]
-struct Slot {
+pub(super) struct Slot {
     member: CompactBytes<11>,
     score: Score,
     hash: u32,
@@ -141,25 +144,35 @@ impl Members {
         id
     }
 
-    /// Moves the members with these ids to a new table, which numbers them in this order. Their slots here are left without a name.
-    pub(super) fn take(&mut self, ids: impl Iterator<Item = u32>) -> Self {
-        let mut new = Self {
-            hasher: self.hasher.clone(),
-            ..Self::new(0)
-        };
-        for id in ids {
-            let slot = &mut self.slots[id as usize];
-            let member = core::mem::take(&mut slot.member);
-            new.member_bytes += member.heap_bytes();
-            new.slots.push(Slot { member, ..*slot });
+    /// Exchanges the ids of two members. Nothing can be found until [`Members::split_off`] has been called.
+    #[inline]
+    pub(super) fn swap(&mut self, one: u32, other: u32) {
+        self.slots.swap(one as usize, other as usize);
+    }
+
+    /// Removes and returns the slots from `len` on, and chains the others anew.
+    pub(super) fn split_off(&mut self, len: usize) -> Vec<Vec<Slot>> {
+        let removed = self.slots.split_off(len);
+        let count = self.buckets.len().min(len.max(1));
+        self.buckets.split_off(count);
+        self.buckets
+            .runs_mut(usize::MAX)
+            .for_each(|run| run.fill(NONE));
+        self.member_bytes = 0;
+        let mut ids = 0..;
+        for slots in self.slots.runs_mut(LINKED_TOGETHER) {
+            // The buckets lie all over the table, so those of several slots are fetched at once.
+            let mut buckets = [0; LINKED_TOGETHER];
+            for (slot, bucket) in slots.iter().zip(&mut buckets) {
+                *bucket = bucket_among(count, slot.hash);
+                prefetch(&self.buckets[*bucket]);
+                self.member_bytes += slot.member.heap_bytes();
+            }
+            for ((slot, bucket), id) in slots.iter_mut().zip(buckets).zip(&mut ids) {
+                slot.next = core::mem::replace(&mut self.buckets[bucket], id);
+            }
         }
-        self.member_bytes -= new.member_bytes;
-        (1..new.len()).for_each(|_| new.buckets.push(NONE));
-        for id in 0..new.len() {
-            let bucket = new.bucket_of(new.slots[id].hash);
-            new.slots[id].next = core::mem::replace(&mut new.buckets[bucket], id as u32);
-        }
-        new
+        removed
     }
 
     /// Removes the member with this id. If another member was last, it takes over the id, and its old id is returned.
@@ -217,14 +230,7 @@ impl Members {
     }
 
     fn bucket_of(&self, hash: u32) -> usize {
-        let (count, reversed) = (self.buckets.len(), hash.reverse_bits() as usize);
-        let half = 1 << count.ilog2();
-        let bucket = reversed & (2 * half - 1);
-        if bucket < count {
-            bucket
-        } else {
-            reversed & (half - 1)
-        }
+        bucket_among(self.buckets.len(), hash)
     }
 
     /// Each bucket covers a contiguous range of hashes. Returns the end of the range of `bucket`, which contains `hash`, or `None` for
@@ -290,6 +296,15 @@ impl Members {
             self.slots[before as usize].next = to;
         }
     }
+}
+
+/// The bucket of `hash` in a table of `count` buckets.
+#[inline]
+fn bucket_among(count: usize, hash: u32) -> usize {
+    let (half, reversed) = (1 << count.ilog2(), hash.reverse_bits() as usize);
+    let bucket = reversed & (2 * half - 1);
+    // The choice is unpredictable, so it is made without a branch.
+    bucket - half * usize::from(bucket >= count)
 }
 
 #[cfg(test)]

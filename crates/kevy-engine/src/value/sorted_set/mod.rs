@@ -251,19 +251,13 @@ impl SortedSet {
         }
     }
 
-    /// Takes out the elements of these ranks. If they are a large part, they come back as a set that is only fit to be freed.
-    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) -> Option<Self> {
+    /// Takes out the elements of these ranks. If they are a large part, they are returned for the caller to free.
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) -> Option<large::Removed> {
         let end = ranks.end.min(self.len());
         let ranks = ranks.start.min(end)..end;
         match &mut self.form {
             Form::Packed(packed) => packed.remove_range(&ranks),
-            Form::Large(large) => match large.take_outside(&ranks) {
-                Some(kept) => {
-                    let form = Form::Large(core::mem::replace(large, Box::new(kept)));
-                    return Some(Self { form });
-                }
-                None => large.remove_range(&ranks),
-            },
+            Form::Large(large) => return large.remove_range(&ranks),
         }
         None
     }

@@ -136,6 +136,11 @@ impl Ranking {
         }
     }
 
+    /// Replaces each id with what `new` gives for it, in the order of the elements.
+    pub(super) fn renumber(&mut self, new: &mut impl FnMut(u32) -> u32) {
+        self.root.renumber(new);
+    }
+
     /// The number of leading elements that satisfy `before`, which must hold for a prefix of the
     /// order.
     pub(super) fn position(&self, before: &impl Fn(Element) -> bool) -> usize {
@@ -291,6 +296,16 @@ impl Node {
             mover.part(visit);
         } else {
             visit(mover);
+        }
+    }
+
+    fn renumber(&mut self, new: &mut impl FnMut(u32) -> u32) {
+        match self {
+            Self::Leaf(leaf) => (leaf.ids[..leaf.len].iter_mut()).for_each(|id| *id = new(*id)),
+            Self::Inner(inner) => inner.children.iter_mut().for_each(|child| {
+                child.node.renumber(new);
+                child.refresh();
+            }),
         }
     }
 

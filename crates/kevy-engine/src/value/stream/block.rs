@@ -141,7 +141,7 @@ impl Block {
 
     /// The size of the block's allocation, which is always the smallest size class that fits its
     /// length.
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         allocated(self.bytes.len())
     }
 

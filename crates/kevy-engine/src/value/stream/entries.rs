@@ -3,7 +3,7 @@
 use super::StreamId;
 use super::block::{Block, Entry};
 use super::capture::StreamCapture;
-use super::radix::nodes_added;
+use super::radix::{nodes_added, nodes_of};
 use crate::mover::Mover;
 use crate::sorted_map::SortedMap;
 use crate::value::EncodingLimits;
@@ -14,6 +14,8 @@ use kevy_proto::resp::Args;
 /// The hard limit on a block's size regardless of settings, as in Redis. It keeps offsets within 32
 /// bits.
 const LARGEST_BLOCK_BYTES: usize = 1 << 30;
+/// Updating the number of radix tree nodes for one block takes about as long as counting anew for this many.
+const NODE_UPDATE_COST: usize = 32;
 
 /// The entries of a stream.
 #[derive(Clone, Debug, Default)]
@@ -74,10 +76,10 @@ impl Entries {
             }
             before = Some(last);
             entries.length += block.live() as u64;
-            entries.nodes_below_root += nodes_added(base, &entries.blocks);
             entries.block_bytes += block.heap_bytes();
             entries.blocks.insert(base, block);
         }
+        entries.count_nodes();
         let length = i64::try_from(entries.length).ok()?;
         entries.added = added.unwrap_or(length);
         entries.find_first();
@@ -170,14 +172,23 @@ impl Entries {
         self.blocks.insert(id, block);
     }
 
-    fn remove_block(&mut self, base: StreamId) {
-        if let Some(block) = self.blocks.remove(&base) {
-            self.block_bytes -= block.heap_bytes();
-            self.nodes_below_root -= nodes_added(base, &self.blocks);
-            self.capture.offer(block, |capture, block| {
-                capture.preserve(base, || Some(block.into_owned()));
-            });
-        }
+    fn remove_block(&mut self, base: StreamId) -> Option<Block> {
+        let block = self.take_block(base);
+        self.nodes_below_root -= nodes_added(base, &self.blocks);
+        block
+    }
+
+    /// Removes a block without updating the number of nodes. Returns it unless a snapshot or a transfer needs it.
+    fn take_block(&mut self, base: StreamId) -> Option<Block> {
+        let block = self.blocks.remove(&base)?;
+        self.block_bytes -= block.heap_bytes();
+        self.capture.offer(block, |capture, block| {
+            capture.preserve(base, || Some(block.into_owned()));
+        })
+    }
+
+    fn count_nodes(&mut self) {
+        self.nodes_below_root = nodes_of(self.blocks.iter().map(|(base, _)| *base));
     }
 
     /// Saves the block at `base` for running snapshots and transfers. Must be called before the
@@ -203,7 +214,7 @@ impl Entries {
         self.preserve(base);
         match self.blocks.get_mut(&base) {
             Some(block) if block.live() > 1 => block.delete(place),
-            Some(_) | None => self.remove_block(base),
+            Some(_) | None => _ = self.remove_block(base),
         }
         self.length -= 1;
         self.max_deleted_id = self.max_deleted_id.max(id);
@@ -215,7 +226,13 @@ impl Entries {
 
     /// Removes old entries; says how many.
     pub fn trim(&mut self, trim: Trim) -> u64 {
-        let before = self.length;
+        self.trim_into(trim, &mut Vec::new())
+    }
+
+    /// As [`Entries::trim`], but appends the removed blocks to `blocks`, for the caller to free.
+    pub(crate) fn trim_into(&mut self, trim: Trim, blocks: &mut Vec<Block>) -> u64 {
+        let (before, mut gone) = (self.length, 0);
+        let most_updates = 1 + self.blocks.len() / NODE_UPDATE_COST;
         while let Some((&base, block)) = self.blocks.first() {
             if matches!(trim.keep, Keep::Newest(count) if self.length <= count) {
                 break;
@@ -230,7 +247,12 @@ impl Entries {
                 Keep::From(id) => block.walk(base).next_back().is_some_and(|e| e.id < id),
             };
             if whole {
-                self.remove_block(base);
+                gone += 1;
+                blocks.extend(if gone <= most_updates {
+                    self.remove_block(base)
+                } else {
+                    self.take_block(base)
+                });
                 self.length -= live;
                 continue;
             }
@@ -240,6 +262,9 @@ impl Entries {
                 self.trim_block(base, trim.keep);
             }
             break;
+        }
+        if gone > most_updates {
+            self.count_nodes();
         }
         if self.length != before {
             self.find_first();

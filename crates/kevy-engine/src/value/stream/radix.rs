@@ -30,6 +30,25 @@ pub(super) fn nodes_added<V>(key: StreamId, others: &SortedMap<StreamId, V>) -> 
     nodes_on_way(branches) - nodes_before + own
 }
 
+/// The number of nodes below the root of a radix tree of `keys`, which must be in order. It takes one pass.
+pub(super) fn nodes_of(keys: impl Iterator<Item = StreamId>) -> usize {
+    let mut keys = keys.map(StreamId::to_be_bytes).peekable();
+    // `branches` has a bit for each depth at which another key branches off the path of the last one.
+    let (mut nodes, mut branches) = (0, 0_u32);
+    while let Some(key) = keys.next() {
+        // The next key shares the path up to the depth at which it branches off. The nodes below that are counted now.
+        let shared = keys.peek().map(|next| shared_bytes(&key, next));
+        branches |= shared.map_or(0, |depth| 1 << depth);
+        let left = shared.map_or(0, |depth| branches & ((2 << depth) - 1));
+        let common = shared.map_or(0, |depth| {
+            nodes_on_way(left) - usize::from(depth + 1 < DEPTH)
+        });
+        nodes += nodes_on_way(branches) + 1 - common;
+        branches = left;
+    }
+    nodes.saturating_sub(1)
+}
+
 fn shared_bytes(a: &[u8; DEPTH], b: &[u8; DEPTH]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
@@ -116,6 +135,7 @@ mod tests {
                 blocks.insert(id, b"any value");
             }
             prop_assert_eq!(count, nodes(&sorted, 0));
+            prop_assert_eq!(count, 1 + nodes_of(sorted.into_iter()));
         }
     }
 }
