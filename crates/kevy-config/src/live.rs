@@ -7,7 +7,18 @@ use super::save_points::REDIS_SAVE_POINTS;
 use super::value::Invalid;
 use crate::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
+
+/// The settings that `CONFIG GET` shows as they are in force, rather than as they were given.
+const RESOLVED: [&str; 5] = [
+    "appendfsync",
+    "notify-keyspace-events",
+    "dir",
+    "replica-priority",
+    "min-replicas-to-write",
+];
 
 impl Settings {
     /// The names and values that `CONFIG GET` replies with. `matches(pattern, name)` is the glob match of `KEYS`. A user name may be any bytes.
@@ -16,21 +27,68 @@ impl Settings {
         patterns: &[&[u8]],
         matches: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(String, Vec<u8>)> {
+        self.config_get_resolved(patterns, &matches, &|_| {})
+    }
+
+    /// As [`Settings::config_get`]. `resolve` fills in those of the `RESOLVED` settings that depend on the state of the server.
+    pub fn config_get_resolved(
+        &self,
+        patterns: &[&[u8]],
+        matches: &dyn Fn(&[u8], &[u8]) -> bool,
+        resolve: &dyn Fn(&mut Self),
+    ) -> Vec<(String, Vec<u8>)> {
         let lower: Vec<_> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
-        let is_wanted = |name: &str| lower.iter().any(|p| matches(p, name.as_bytes()));
-        let secrets = self
-            .replication
-            .credentials
-            .shown()
-            .filter(|(name, _)| is_wanted(name));
-        let mut in_force = self.clone();
-        in_force.persistence.appendfsync = Some(self.persistence.fsync());
-        let classes = &mut in_force.monitoring.notify_keyspace_events;
-        *classes = classes.as_redis_shows();
-        let others = in_force.get_of(patterns, &matches).into_iter();
+        let is_glob = |pattern: &Vec<u8>| pattern.iter().any(|byte| b"*?[\\".contains(byte));
+        let first_match = |name: &str| {
+            let is_match = |p| {
+                if is_glob(p) {
+                    matches(p, name.as_bytes())
+                } else {
+                    *p == name.as_bytes()
+                }
+            };
+            lower.iter().position(is_match)
+        };
+        let mut wanted: Vec<_> = lower
+            .iter()
+            .filter_map(|name| Target::index_of(name))
+            .collect();
+        for glob in lower.iter().filter(|pattern| is_glob(pattern)) {
+            let is_match =
+                |target: &Target| matches(glob, target.name().as_bytes()) && target.is_listed();
+            wanted.extend((0..TARGETS.len()).filter(|at| is_match(&TARGETS[*at])));
+        }
+        wanted.sort_unstable();
+        wanted.dedup();
+        // Copying all settings takes longer than the rest of a request for one of them.
+        let in_force = LazyCell::new(|| {
+            let mut all = self.clone();
+            all.persistence.appendfsync = Some(self.persistence.fsync());
+            let classes = &mut all.monitoring.notify_keyspace_events;
+            *classes = classes.as_redis_shows();
+            resolve(&mut all);
+            all
+        });
+        let others = wanted.into_iter().map(|at| {
+            let value = match TARGETS[at] {
+                Target::Directive(row, name) if RESOLVED.contains(&row.name) => {
+                    row.config_text(&in_force, name)
+                }
+                Target::Directive(row, name) => row.config_text(self, name),
+                Target::Ignored(directive, _) => self.ignored.get(directive).into(),
+                Target::Constant(constant) => constant.value.into(),
+            };
+            // As in Redis, the first pattern that matches a name decides how the reply spells it.
+            let name = TARGETS[at].name();
+            let written = first_match(name).filter(|first| lower[*first] == name.as_bytes());
+            let name = written.map_or(name.as_bytes(), |first| patterns[first]);
+            (String::from_utf8_lossy(name).into_owned(), value.into())
+        });
+        let secrets = self.replication.credentials.shown();
         secrets
+            .filter(|(name, _)| first_match(name).is_some())
             .map(|(name, value)| (name.into(), value.into()))
-            .chain(others.map(|(name, value)| (name, value.into())))
+            .chain(others)
             .collect()
     }
 
@@ -85,36 +143,6 @@ impl Settings {
                 );
             }
         }
-    }
-
-    fn get_of(
-        &self,
-        patterns: &[&[u8]],
-        matches: impl Fn(&[u8], &[u8]) -> bool,
-    ) -> Vec<(String, String)> {
-        // As in Redis, the first pattern that matches a name decides how the reply spells it.
-        let as_written = |name: &'static str| {
-            let first = (patterns.iter().copied())
-                .find(|p| matches(&p.to_ascii_lowercase(), name.as_bytes()));
-            let written = first.filter(|p| p.eq_ignore_ascii_case(name.as_bytes()));
-            String::from_utf8_lossy(written.unwrap_or(name.as_bytes())).into_owned()
-        };
-        let patterns: Vec<Vec<u8>> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
-        let is_glob = |pattern: &&Vec<u8>| pattern.iter().any(|byte| b"*?[\\".contains(byte));
-        let globs: Vec<_> = patterns.iter().filter(is_glob).collect();
-        let is_wanted = |target: &&Target| {
-            let name = target.name().as_bytes();
-            patterns.iter().any(|p| p == name)
-                || globs.iter().any(|p| matches(p, name)) && target.is_listed()
-        };
-        let value = |target: &Target| match *target {
-            Target::Directive(row, name) => row.config_text(self, name),
-            Target::Ignored(directive, _) => self.ignored.get(directive).into(),
-            Target::Constant(constant) => constant.value.into(),
-        };
-        (TARGETS.iter().filter(is_wanted))
-            .map(|target| (as_written(target.name()), value(target)))
-            .collect()
     }
 
     /// Keeps the value of an ignored directive. Two of them bear on kevy's own settings.
@@ -209,8 +237,16 @@ fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
 
 impl Target {
     fn by_name(name: &[u8]) -> Option<Self> {
-        let mut all = TARGETS.iter().copied();
-        all.find(|target| target.name().as_bytes().eq_ignore_ascii_case(name))
+        Some(TARGETS[Self::index_of(&name.to_ascii_lowercase())?])
+    }
+
+    /// The index in [`TARGETS`] of a name in lower case.
+    fn index_of(name: &[u8]) -> Option<usize> {
+        static INDEXES: LazyLock<BTreeMap<&[u8], usize>> = LazyLock::new(|| {
+            let names = TARGETS.iter().map(|target| target.name().as_bytes());
+            names.zip(0..).collect()
+        });
+        INDEXES.get(name).copied()
     }
 
     /// Whether a pattern with wildcards finds the setting.

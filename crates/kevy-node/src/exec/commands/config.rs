@@ -78,16 +78,21 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
 
 fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
-    let mut all = shard.env.settings().clone();
-    all.replication.replica_priority = Some(all.replication.priority(shard.may_follow_redis()));
-    // With scopes no number stands for the default, which waits for the in-sync set. A client that wrote 0 back would turn that off.
-    if !shard.env.has_scopes() {
-        all.replication.min_replicas_to_write = Some(shard.env.min_replicas() as u32);
-    }
-    if let Some(directory) = shard.durability.saving().directory.get() {
-        all.server.dir = directory.absolute_path();
-    }
-    let found = all.config_get(&patterns, kevy_engine::glob::matches);
+    let resolve = |all: &mut Settings| {
+        all.replication.replica_priority = Some(all.replication.priority(shard.may_follow_redis()));
+        // With scopes no number stands for the default, which waits for the in-sync set. A client that wrote 0 back would turn that off.
+        if !shard.env.has_scopes() {
+            all.replication.min_replicas_to_write = Some(shard.env.min_replicas() as u32);
+        }
+        if let Some(directory) = shard.durability.saving().directory.get() {
+            all.server.dir = directory.absolute_path();
+        }
+    };
+    let found = (shard.env.settings()).config_get_resolved(
+        &patterns,
+        &kevy_engine::glob::matches,
+        &resolve,
+    );
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());
     for (name, value) in found {
