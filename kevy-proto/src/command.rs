@@ -192,7 +192,11 @@ impl Keys {
                 let last = usize::try_from(last)
                     .unwrap_or(0)
                     .min(count.saturating_sub(1));
-                positions.extend((first.max(0) as usize..=last).step_by(step.max(1) as usize));
+                let mut at = first.max(0) as usize;
+                while at <= last {
+                    positions.push(at);
+                    at += step.max(1) as usize;
+                }
             }
             Self::Counted {
                 count_at,

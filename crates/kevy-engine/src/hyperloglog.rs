@@ -150,6 +150,13 @@ pub(crate) fn set_dense(bytes: &mut Vec<u8>, registers: &[u8]) {
     dense::pack(registers, &mut bytes[HEAD_BYTES..]);
 }
 
+/// As [`set_dense`], for registers that are packed already.
+pub(crate) fn set_union(bytes: &mut Vec<u8>, union: DenseUnion) {
+    bytes.truncate(HEAD_BYTES);
+    bytes[ENCODING_AT] = Encoding::Dense as u8;
+    bytes.extend_from_slice(&union.into_packed());
+}
+
 /// Sets each of `registers` to the maximum of itself and the corresponding register in `bytes`.
 ///
 /// # Errors

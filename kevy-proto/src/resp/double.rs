@@ -6,7 +6,7 @@ const MAX_TEXT_BYTES: usize = 32;
 const MAX_PLAIN_EXPONENT: i32 = 16;
 const MIN_PLAIN_EXPONENT: i32 = -4;
 /// Integers below it are exact, and printed without a search for the shortest digits.
-const EXACT_INTEGERS_BELOW: f64 = 1e15;
+const EXACT_INTEGERS_BELOW: f64 = 9_007_199_254_740_992.0;
 
 /// A buffer for formatting one double.
 ///

@@ -186,3 +186,30 @@ fn an_endless_script_on_one_shard_holds_up_no_writer_of_another() {
     }
     server.stop(Signal::KILL);
 }
+
+#[test]
+fn long_strings_that_span_reads_are_stored_and_returned_in_order() {
+    let texts: Vec<Vec<u8>> = (0..40)
+        .map(|at| vec![at; 9000 + 3001 * usize::from(at)])
+        .collect();
+    for spec in [Spec::threads(1), Spec::spread(4)] {
+        let server = spec.durable().start();
+        let mut steps = vec![(vec![&b"SET"[..], b"k", &texts[0]], ok())];
+        for (at, pair) in texts.windows(2).enumerate() {
+            let old = Reply::Bulk(pair[0].clone());
+            match at % 4 {
+                0 => steps.push((vec![b"GETSET", b"k", &pair[1]], old)),
+                1 => steps.push((vec![b"SET", b"k", &pair[1], b"GET"], old)),
+                2 => steps.extend([
+                    (vec![&b"GETDEL"[..], b"k"], old),
+                    (vec![b"SET", b"k", &pair[1]], ok()),
+                ]),
+                _ => steps.extend([
+                    (vec![&b"GETEX"[..], b"k", b"EX", b"900"], old),
+                    (vec![b"SET", b"k", &pair[1]], ok()),
+                ]),
+            }
+        }
+        expect(&mut server.connect(), &steps);
+    }
+}

@@ -235,9 +235,8 @@ fn bitop(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             "ERR BITOP NOT must be called with a single source key.",
         ));
     } else {
-        let mut result = combine(ctx, sources, Operation::Or)?;
-        bits::invert(&mut result);
-        result
+        let source = ctx.keyspace.string(sources.at(0), ctx.now, ctx.effects)?;
+        bits::inverted(source.unwrap_or_default())
     };
     let from = Derivation {
         request: args,

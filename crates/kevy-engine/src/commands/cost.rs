@@ -84,6 +84,25 @@ pub fn is_short(cost: Cost, args: Args<'_>) -> bool {
     matches!(cost, Cost::Part(visited) if visited(args, isize::MAX as usize).is_some_and(|count| count < FEW_ELEMENTS))
 }
 
+/// A bound on both times of the [`estimate`] for a request with `keys` values of at most `bytes` each. `None` if they do not bound it.
+#[inline]
+pub fn at_most(cost: Cost, args: Args<'_>, keys: usize, bytes: usize) -> Option<Duration> {
+    let passes = match cost {
+        Cost::Values | Cost::Smallest => 1,
+        Cost::Product => bytes,
+        // Only a draw with repetitions visits more elements than a value has.
+        Cost::Part(visited) => visited(args, 1).unwrap_or(1),
+        Cost::Unstated
+        | Cost::Request
+        | Cost::InPlace
+        | Cost::Keyspace
+        | Cost::Script
+        | Cost::Query => return None,
+    };
+    let bytes = keys.saturating_mul(bytes).saturating_mul(passes.max(1)) as u64;
+    Some(Duration::from_nanos(bytes.saturating_mul(NANOS_PER_BYTE)))
+}
+
 /// Estimates a request. `extents` are those of its keys, in the order of [`Keys::positions`].
 pub fn estimate(cost: Cost, command: &Command, args: Args<'_>, extents: &[Extent]) -> Estimate {
     let sum = |extents: &[Extent]| extents.iter().map(|extent| extent.nanos).sum();

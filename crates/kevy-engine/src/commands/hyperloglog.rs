@@ -172,7 +172,7 @@ fn pfcount(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let count = if args.len() == 2 {
         count_one(cx, args.at(1))?
     } else {
-        hyperloglog::count_registers(&union(cx, args.skip(1))?.registers)
+        hyperloglog::count_registers(&union(cx, args.skip(1))?.into_registers())
     };
     cx.reply.integer(count);
     Ok(())
@@ -200,34 +200,39 @@ fn count_one(cx: &mut Context<'_>, key: &[u8]) -> Result<i64, ErrorReply> {
 }
 
 /// The merged registers of several `HyperLogLog` keys.
+#[derive(Default)]
 struct Union {
-    registers: Vec<u8>,
-    /// Whether any of them is dense.
-    dense: bool,
+    /// Those of the sparse keys, with one byte each. It is empty if there are none.
+    sparse: Vec<u8>,
+    dense: Option<hyperloglog::DenseUnion>,
+}
+
+impl Union {
+    /// All registers, with one byte each.
+    fn into_registers(mut self) -> Vec<u8> {
+        self.sparse.resize(REGISTERS, 0);
+        if let Some(dense) = self.dense {
+            dense.merge_into(&mut self.sparse);
+        }
+        self.sparse
+    }
 }
 
 fn union(cx: &mut Context<'_>, keys: Args<'_>) -> Result<Union, ErrorReply> {
-    let mut union = Union {
-        registers: vec![0; REGISTERS],
-        dense: false,
-    };
-    let mut dense = None;
+    let mut union = Union::default();
     for key in keys.iter() {
         let Some(bytes) = cx.keyspace.string(key, cx.now, cx.effects)? else {
             continue;
         };
         match encoding(bytes)? {
-            Encoding::Dense => dense
+            Encoding::Dense => (union.dense)
                 .get_or_insert_with(hyperloglog::DenseUnion::new)
                 .add(bytes),
             Encoding::Sparse => {
-                hyperloglog::merge_into(&mut union.registers, bytes).map_err(corrupted)?;
+                union.sparse.resize(REGISTERS, 0);
+                hyperloglog::merge_into(&mut union.sparse, bytes).map_err(corrupted)?;
             }
         }
-    }
-    if let Some(dense) = dense {
-        dense.merge_into(&mut union.registers);
-        union.dense = true;
     }
     Ok(union)
 }
@@ -240,12 +245,15 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut bytes = access
         .string()?
         .map_or_else(hyperloglog::empty, <[u8]>::to_vec);
-    if union.dense {
-        // Overwriting the destination's registers loses nothing, because the union already includes them.
-        hyperloglog::set_dense(&mut bytes, &union.registers);
-    } else {
-        for observation in hyperloglog::observations(&union.registers) {
-            hyperloglog::raise(&mut bytes, observation, limit).map_err(corrupted)?;
+    let is_dense = union.dense.is_some();
+    // Overwriting the destination's registers loses nothing, because the union already includes them.
+    match union.dense {
+        Some(dense) if union.sparse.is_empty() => hyperloglog::set_union(&mut bytes, dense),
+        Some(_) => hyperloglog::set_dense(&mut bytes, &union.into_registers()),
+        None => {
+            for observation in hyperloglog::observations(&union.into_registers()) {
+                hyperloglog::raise(&mut bytes, observation, limit).map_err(corrupted)?;
+            }
         }
     }
     hyperloglog::forget_count(&mut bytes);
@@ -261,7 +269,7 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     // `hll-sparse-max-bytes`, which may differ on replay.
     if !cx
         .keyspace
-        .emit_derived((key, bytes.len()), union.dense.then_some(from), cx.effects)
+        .emit_derived((key, bytes.len()), is_dense.then_some(from), cx.effects)
     {
         emit_value(cx, key);
     }

@@ -36,16 +36,9 @@ pub(super) fn join(
 /// Parses the value of a RESP integer, or the length in the header of a RESP aggregate.
 #[inline]
 pub fn number(reply: &[u8]) -> i64 {
-    let line = reply
-        .split(|byte| *byte == b'\r')
-        .next()
-        .unwrap_or_default();
-    let digits = line
-        .get(1..)
-        .and_then(|digits| core::str::from_utf8(digits).ok());
-    digits
-        .and_then(|digits| digits.parse().ok())
-        .unwrap_or_default()
+    let line = reply.get(1..).unwrap_or_default();
+    let end = line.iter().position(|byte| *byte == b'\r');
+    crate::number::parse_i64(&line[..end.unwrap_or(line.len())]).unwrap_or_default()
 }
 
 /// Combines RESP simple strings of hexadecimal digits by XOR.

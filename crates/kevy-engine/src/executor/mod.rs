@@ -23,6 +23,8 @@ use kevy_proto::time::{Instant, Now};
 
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 64 * 1024;
+/// The room that is reserved for the reply of each shard.
+const SHORT_REPLY_BYTES: usize = 64;
 
 /// A command's outcome: the keys to wait for if it blocks, or the error that it replied with.
 pub type Ran = Result<Option<Box<Wait>>, ErrorReply>;
@@ -238,9 +240,10 @@ pub(crate) fn run_everywhere(
     how: Join,
     out: &mut BytesMut,
 ) -> Ran {
-    let mut parts = Vec::new();
+    let mut parts = Vec::with_capacity(request.map.shards().into());
+    // The replies are mostly short, and then share one allocation.
+    let mut reply = BytesMut::with_capacity(SHORT_REPLY_BYTES * parts.capacity());
     for id in (0..request.map.shards()).map(ShardId) {
-        let mut reply = BytesMut::new();
         // Stop at the first error, and make it the whole reply. Invalid arguments fail on the first shard, before any
         // shard has changed.
         shards
@@ -249,6 +252,7 @@ pub(crate) fn run_everywhere(
         let keyspace = shards.keyspace(id);
         keyspace.select(request.database);
         let keys = keyspace.database_len();
+        let reply = reply.split();
         parts.push(Part { reply, keys });
     }
     join(how, &parts, shards.rng(), request.version, out);

@@ -207,7 +207,11 @@ impl DenseUnion {
     }
 
     /// Merges the union into `counts`, which has one byte per register.
-    pub(crate) fn merge_into(mut self, counts: &mut [u8]) {
+    pub(crate) fn merge_into(self, counts: &mut [u8]) {
+        merge_into(counts, &self.into_packed());
+    }
+
+    pub(super) fn into_packed(mut self) -> Vec<u8> {
         self.outer
             .iter_mut()
             .zip(&self.inner)
@@ -216,7 +220,7 @@ impl DenseUnion {
             .iter_mut()
             .zip(&self.inner[1..])
             .for_each(|(byte, next)| *byte |= next << 4);
-        merge_into(counts, &self.outer);
+        self.outer
     }
 }
 

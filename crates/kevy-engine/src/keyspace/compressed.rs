@@ -243,7 +243,7 @@ impl Entry {
 
     /// Like [`Entry::memory_bytes`], but for the value when it is not compressed. That is the measure of the work to read or write it.
     #[inline]
-    pub(crate) fn plain_bytes(&self) -> usize {
+    pub fn plain_bytes(&self) -> usize {
         self.compressed()
             .map_or_else(|| self.memory_bytes(), |(_, value)| value.plain_bytes())
     }

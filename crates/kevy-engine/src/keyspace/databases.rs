@@ -75,6 +75,9 @@ impl Keyspace {
 
     /// The number of keys in the selected database, excluding large values that are [still arriving in chunks](Keyspace::hidden_len).
     pub fn database_len(&self) -> usize {
+        if self.tables_per_database() == 1 {
+            return visible_len(self.selected_table());
+        }
         self.tables_of(self.database).map(visible_len).sum()
     }
 

@@ -10,7 +10,7 @@ use crate::deadline_index::RECORD_BYTES;
 use crate::rdb::Decoded;
 use crate::segmented::Place;
 use alloc::boxed::Box;
-use kevy_proto::resp::ErrorReply;
+use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::{Now, UnixMillis};
 
 /// The approximate memory that a string entry takes in addition to its key and value.
@@ -53,6 +53,19 @@ impl<'a> KeyAccess<'a> {
     #[inline]
     pub fn entry(&self) -> Option<&Entry> {
         self.keyspace.table.get(self.place?)
+    }
+
+    /// Replies with the string that the key holds, or with null.
+    ///
+    /// # Errors
+    /// [`ErrorReply::WrongType`] if it holds something else.
+    #[inline]
+    pub(crate) fn reply_string(&self, reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
+        match self.entry() {
+            Some(entry) => entry.reply_string(reply)?,
+            None => reply.null(),
+        }
+        Ok(())
     }
 
     /// The string the key holds.

@@ -79,9 +79,12 @@ pub fn decode<'a>(
         Kind::SetListpack => set(limits, |add| {
             elements(listpack::open(&reader.string()?)?, add)
         }),
-        Kind::Hash => hash(limits, |set| {
-            (0..reader.length()?).try_for_each(|_| set(&reader.string()?, &reader.string()?, 0))
-        }),
+        Kind::Hash => {
+            let count = reader.length()?;
+            fill_hash(Hash::for_count(count, limits), limits, |set| {
+                (0..count).try_for_each(|_| set(&reader.string()?, &reader.string()?, 0))
+            })
+        }
         Kind::HashZipmap => hash(limits, |set| {
             zipmap::open(&reader.string()?)?.try_for_each(|(name, value)| set(name, value, 0))
         }),
@@ -144,7 +147,14 @@ fn set(limits: &EncodingLimits, fill: impl FnOnce(One<'_>) -> Option<()>) -> Opt
 }
 
 fn hash(limits: &EncodingLimits, fill: impl FnOnce(Fields<'_>) -> Option<()>) -> Option<Value> {
-    let mut hash = Hash::default();
+    fill_hash(Hash::default(), limits, fill)
+}
+
+fn fill_hash(
+    mut hash: Hash,
+    limits: &EncodingLimits,
+    fill: impl FnOnce(Fields<'_>) -> Option<()>,
+) -> Option<Value> {
     fill(&mut |name, value, deadline| {
         let field = Field {
             name,

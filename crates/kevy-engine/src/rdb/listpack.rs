@@ -73,10 +73,11 @@ pub(super) struct Builder {
 impl Builder {
     /// A listpack without elements.
     pub(super) fn new() -> Self {
-        Self {
-            bytes: [0; HEAD_BYTES].to_vec(),
-            count: 0,
-        }
+        /// Most listpacks are shorter, and then never grow.
+        const USUAL_BYTES: usize = 256;
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        bytes.resize(HEAD_BYTES, 0);
+        Self { bytes, count: 0 }
     }
 
     /// Appends a string, encoded as an integer if it is one.

@@ -101,6 +101,15 @@ impl Hash {
         is_new || hidden
     }
 
+    /// An empty hash that is going to get `count` fields. A large one skips the packed form, in which each addition is a linear search.
+    pub(crate) fn for_count(count: u64, limits: &EncodingLimits) -> Self {
+        let mut hash = Self::default();
+        if count > limits.hash_max_listpack_entries as u64 {
+            hash.enlarge(limits);
+        }
+        hash
+    }
+
     /// Fills an empty hash with `fields` in one allocation, if they fit the listpack limits and
     /// have distinct names. Returns whether it did.
     pub(crate) fn fill<'a>(

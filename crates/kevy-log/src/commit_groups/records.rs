@@ -6,6 +6,8 @@ use kevy_proto::resp::Args;
 
 /// The largest buffer that is kept for reuse, unless memory is short.
 const KEPT_BYTES: usize = 1024 * 1024;
+/// From this size on, the commands of a unit change buffers instead of being copied to an empty one.
+const SWAPPED_BYTES: usize = 4096;
 
 /// The encoded write commands (*effects*) of one shard's store, waiting to be logged.
 ///
@@ -158,6 +160,9 @@ impl Records {
                 self.bytes.clear();
             }
             (self.count, self.long) = (self.count + unit.count, Some(long));
+        } else if unit.marks.is_empty() && unit.bytes.len() >= SWAPPED_BYTES && self.is_empty() {
+            std::mem::swap(&mut self.bytes, &mut unit.bytes);
+            self.count = unit.count;
         } else if unit.marks.is_empty() {
             self.extend(unit.requests());
         } else {

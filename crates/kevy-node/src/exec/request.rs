@@ -29,6 +29,8 @@ pub(super) const GLOBAL_LOCK_EXTENSION: Duration = Duration::from_micros(1500);
 const SLICE_BYTES: usize = 1024 * 1024;
 /// The size from which the memory for a request is prepared while it arrives.
 const LARGE_REQUEST_BYTES: usize = 512 * 1024;
+/// The size from which copying an argument costs more than running its request apart from the next ones.
+const LONG_ARGUMENT_BYTES: usize = 8 * 1024;
 /// The announced length of an argument is reserved only once this part of it has arrived.
 const TRUSTED_FACTOR: usize = 128;
 /// The largest buffer that is kept for the next reply.
@@ -238,6 +240,26 @@ impl Shard {
             }
         }
         session.input.extend_from_slice(bytes);
+    }
+
+    /// If the buffered input ends within a long argument, completes and executes it, and returns the rest of `bytes`. The later requests
+    /// of such a pipeline are probably long too, and can then run without being copied to the buffer.
+    pub(crate) fn finish_long_argument<'a>(
+        &mut self,
+        session: &mut Session,
+        bytes: &'a [u8],
+    ) -> &'a [u8] {
+        let awaited = session.decoder.awaited_bytes(&session.input);
+        let missing = (awaited.filter(|total| *total >= LONG_ARGUMENT_BYTES))
+            .and_then(|total| total.checked_sub(session.input.len()));
+        match missing.filter(|missing| *missing < bytes.len() && session.state == State::Open) {
+            Some(missing) => {
+                self.buffer_input(session, &bytes[..missing]);
+                self.execute_buffered(session);
+                &bytes[missing..]
+            }
+            None => bytes,
+        }
     }
 
     /// Executes a session's buffered input.

@@ -217,13 +217,16 @@ impl Shard {
         }
     }
 
-    fn take_input(&mut self, slot: Slot, bytes: &[u8]) {
+    fn take_input(&mut self, slot: Slot, mut bytes: &[u8]) {
         let Some(mut session) = self.clients.take_session(slot) else {
             return;
         };
         self.metrics.stats().count_read(bytes.len());
         (session.may_batch, session.handed_back) = (true, None);
         (session.has_passed_barrier, session.heard_at) = (false, self.env.now().monotonic);
+        if !session.input.is_empty() {
+            bytes = self.finish_long_argument(&mut session, bytes);
+        }
         if session.input.is_empty() && session.state == State::Open {
             let consumed = self.execute_input(&mut session, bytes);
             if session.state != State::Draining {

@@ -95,15 +95,9 @@ pub(super) fn combine(target: &mut [u8], source: &[u8], operation: Operation) {
     }
 }
 
-/// Flips every bit.
-pub(super) fn invert(bytes: &mut [u8]) {
-    let (words, rest) = bytes.as_chunks_mut::<WORD_BYTES>();
-    for word in words {
-        *word = (!u64::from_ne_bytes(*word)).to_ne_bytes();
-    }
-    for byte in rest {
-        *byte = !*byte;
-    }
+/// A copy of `bytes` with every bit flipped.
+pub(super) fn inverted(bytes: &[u8]) -> alloc::vec::Vec<u8> {
+    bytes.iter().map(|byte| !byte).collect()
 }
 
 /// Applies `operation` to two slices of equal length, and stores the result in `target`.
@@ -175,11 +169,9 @@ mod tests {
 
         #[test]
         fn inverting_twice_changes_nothing(bytes in vec(any::<u8>(), 0..40)) {
-            let mut inverted = bytes.clone();
-            invert(&mut inverted);
-            prop_assert_eq!(count_ones(&bytes) + count_ones(&inverted), bytes.len() as u64 * 8);
-            invert(&mut inverted);
-            prop_assert_eq!(inverted, bytes);
+            let flipped = inverted(&bytes);
+            prop_assert_eq!(count_ones(&bytes) + count_ones(&flipped), bytes.len() as u64 * 8);
+            prop_assert_eq!(inverted(&flipped), bytes);
         }
     }
 }

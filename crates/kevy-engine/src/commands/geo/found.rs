@@ -1,11 +1,9 @@
-//! Collects the results of a geo search, and stores them or writes them to the reply.
+//! Collects the results of a geo search, and turns them into a sorted set or a reply.
 
 use super::sphere::Point;
 use super::{put_distance, put_point};
-use crate::Context;
-use crate::commands::sorted_set::store;
-use crate::value::SortedSet;
 use crate::value::sorted_set::Accumulator;
+use crate::value::{EncodingLimits, SortedSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::resp::Encoder;
@@ -19,8 +17,8 @@ pub(super) struct Shown {
 }
 
 /// A place that was found.
-pub(super) struct Found {
-    pub(super) member: Vec<u8>,
+pub(super) struct Found<'a> {
+    pub(super) member: &'a [u8],
     pub(super) score: f64,
     pub(super) point: Point,
     /// Metres from the center.
@@ -34,18 +32,25 @@ pub(super) fn places_in(
     ranges: Vec<Range<f64>>,
     distance_within: impl Fn(Point) -> Option<f64>,
     enough: usize,
-) -> Vec<Found> {
+) -> Vec<Found<'_>> {
     let mut found = Vec::new();
+    let from = |rank| set.range(rank..set.len(), false).peekable();
+    let mut places = from(0);
     for scores in ranges {
-        let start = set.position_by_score(|score| score < scores.start);
-        let end = set.position_by_score(|score| score < scores.end);
-        for (member, score) in set.range(start..end, false) {
+        // The ranges ascend, so the set is searched only if places lie between two of them.
+        if places
+            .peek()
+            .is_some_and(|(_, score)| *score < scores.start)
+        {
+            places = from(set.position_by_score(|score| score < scores.start));
+        }
+        while let Some((member, score)) = places.next_if(|(_, score)| *score < scores.end) {
             let point = Point::of_score(score);
             let Some(distance_m) = distance_within(point) else {
                 continue;
             };
             found.push(Found {
-                member: member.to_vec(),
+                member,
                 score,
                 point,
                 distance_m,
@@ -58,29 +63,23 @@ pub(super) fn places_in(
     found
 }
 
-/// Stores the search results at `key`. With `unit_metres` (`STOREDIST`), the scores are distances
-/// in that unit instead of geohashes.
-pub(super) fn store_found(
-    cx: &mut Context<'_>,
-    (key, event): (&[u8], &'static str),
-    found: &[Found],
+/// The search results as a sorted set. With `unit_metres` (`STOREDIST`), the scores are distances in that unit instead of geohashes.
+pub(super) fn set_of(
+    found: &[Found<'_>],
     unit_metres: Option<f64>,
-) {
-    let limits = cx.keyspace.encoding_limits();
-    let mut result = Accumulator::new(&limits);
+    limits: &EncodingLimits,
+) -> SortedSet {
+    let mut result = Accumulator::new(limits);
     for place in found {
         let score = unit_metres.map_or(place.score, |metres| place.distance_m / metres);
-        result.add(&place.member, score, |_, new| new);
+        result.add(place.member, score, |_, new| new);
     }
-    // Log the result instead of the command, because a replay with another version of the math
-    // library could find different members.
-    let count = store(cx, key, result.into_set(), event, None);
-    cx.reply.length(count);
+    result.into_set()
 }
 
 pub(super) fn reply_found(
     reply: &mut Encoder<'_>,
-    found: &[Found],
+    found: &[Found<'_>],
     shown: Shown,
     unit_metres: f64,
 ) {
@@ -91,7 +90,7 @@ pub(super) fn reply_found(
         if extras > 0 {
             reply.array(1 + extras);
         }
-        reply.bulk(&place.member);
+        reply.bulk(place.member);
         if shown.distance {
             put_distance(reply, place.distance_m / unit_metres);
         }

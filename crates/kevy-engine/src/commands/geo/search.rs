@@ -1,13 +1,14 @@
 //! Searches around a place: `GEOSEARCH GEOSEARCHSTORE` and the older `GEORADIUS` family.
 
 use super::cover::score_ranges;
-use super::found::{Found, Shown, places_in, reply_found, store_found};
+use super::found::{Found, Shown, places_in, reply_found, set_of};
 use super::polygon::Polygon;
 use super::sphere::{Point, Region, Shape};
 use super::{circle, point, rectangle};
 use crate::commands::columns::in_group;
 use crate::commands::cost;
 use crate::commands::is_option;
+use crate::commands::sorted_set::store;
 use crate::number::integer;
 use crate::value::SortedSet;
 use crate::{Command, Context};
@@ -189,7 +190,7 @@ enum Order {
 }
 
 fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorReply> {
-    let key = args.at(form.source());
+    let (key, limits) = (args.at(form.source()), cx.keyspace.encoding_limits());
     let set: Option<&SortedSet> = cx.keyspace.collection(key, cx.now, cx.effects)?;
     let mut request = Request::default();
     let first = request.parse_fixed(args, form, set)?;
@@ -221,22 +222,24 @@ fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorR
     if request.choose(&mut found) || request.store_distances && !found.is_empty() {
         cx.effects.note_ambiguity();
     }
-    match request.destination {
-        Some(key) => store_found(
-            cx,
-            (
-                key,
-                if form.is_search() {
-                    "geosearchstore"
-                } else {
-                    "georadiusstore"
-                },
-            ),
-            &found,
-            request.store_distances.then_some(unit_metres),
-        ),
-        None => reply_found(&mut cx.reply, &found, request.shown, unit_metres),
-    }
+    let Some(destination) = request.destination else {
+        reply_found(&mut cx.reply, &found, request.shown, unit_metres);
+        return Ok(());
+    };
+    let result = set_of(
+        &found,
+        request.store_distances.then_some(unit_metres),
+        &limits,
+    );
+    let event = if form.is_search() {
+        "geosearchstore"
+    } else {
+        "georadiusstore"
+    };
+    // Log the result instead of the command, because a replay with another version of the math
+    // library could find different members.
+    let count = store(cx, destination, result, event, None);
+    cx.reply.length(count);
     Ok(())
 }
 
@@ -402,7 +405,7 @@ impl<'a> Request<'a> {
     }
 
     /// Sorts the results and applies `COUNT`. Returns whether another selection would have been equally valid.
-    fn choose(&self, found: &mut Vec<Found>) -> bool {
+    fn choose(&self, found: &mut Vec<Found<'_>>) -> bool {
         let has_more = self.count > 0 && found.len() > self.count;
         if self.any {
             found.truncate(self.count);
@@ -426,7 +429,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn by_distance(a: &Found, b: &Found) -> Ordering {
+fn by_distance(a: &Found<'_>, b: &Found<'_>) -> Ordering {
     let order = a.distance_m.partial_cmp(&b.distance_m);
     order.unwrap_or(Ordering::Equal)
 }

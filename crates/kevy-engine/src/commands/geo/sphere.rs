@@ -96,8 +96,13 @@ impl Region {
     pub(super) fn distance_within(&self, point: Point) -> Option<f64> {
         match self.shape {
             Shape::Circle { radius } => {
+                let radius = radius * self.unit_metres;
+                // The latitude alone rules many places out, and needs no trigonometry. The added metre covers all rounding.
+                if meridian_distance(point.latitude, self.center.latitude) > radius + 1.0 {
+                    return None;
+                }
                 let distance = self.center.distance(point);
-                (distance <= radius * self.unit_metres).then_some(distance)
+                (distance <= radius).then_some(distance)
             }
             Shape::Box { width, height } => {
                 let (width, height) = (width * self.unit_metres, height * self.unit_metres);

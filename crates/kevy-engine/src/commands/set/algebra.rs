@@ -193,38 +193,30 @@ fn sintercard(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             .and_then(|limit| usize::try_from(limit).ok())
             .ok_or(ErrorReply::text("ERR LIMIT can't be negative"))?;
     }
-    let keys: Vec<&[u8]> = args.skip(2).iter().take(count).collect();
-    let sets = sets_of(cx.keyspace, cx.now, cx.effects, &keys)?;
+    let sets = sets_at(cx.keyspace, cx.now, cx.effects, args.skip(2).first(count))?;
     let most = if limit == 0 { usize::MAX } else { limit };
     cx.reply.length(intersection(&sets).take(most).count());
     Ok(())
 }
 
+/// The sets at `keys`; `None` where there is no key.
 fn sets_at<'k>(
     keyspace: &'k mut Keyspace,
     now: Now,
     effects: &mut Effects,
     keys: Args<'_>,
 ) -> Result<Vec<Option<&'k Set>>, ErrorReply> {
-    let keys: Vec<&[u8]> = keys.iter().collect();
-    sets_of(keyspace, now, effects, &keys)
-}
-
-/// The sets at `keys`; `None` where there is no key.
-fn sets_of<'k>(
-    keyspace: &'k mut Keyspace,
-    now: Now,
-    effects: &mut Effects,
-    keys: &[&[u8]],
-) -> Result<Vec<Option<&'k Set>>, ErrorReply> {
-    let mut visible = Vec::with_capacity(keys.len());
-    for key in keys {
-        visible.push(keyspace.collection::<Set>(key, now, effects)?.is_some());
+    let mut absent = Vec::new();
+    for (at, key) in keys.iter().enumerate() {
+        if keyspace.collection::<Set>(key, now, effects)?.is_none() {
+            absent.push(at);
+        }
     }
-    let keyspace = &*keyspace;
-    let sets = keys.iter().zip(visible).map(|(key, is_visible)| {
-        let entry = keyspace.held(key).filter(|_| is_visible)?;
-        match entry {
+    let (keyspace, mut absent) = (&*keyspace, absent.into_iter().peekable());
+    let sets = keys.iter().enumerate().map(|(at, key)| {
+        // A replica still holds an expired key, but must not show it.
+        let is_visible = absent.next_if_eq(&at).is_none();
+        match keyspace.held(key).filter(|_| is_visible)? {
             Entry::Object(object) => object.collection::<Set>(),
             Entry::String(_) => None,
         }
@@ -257,12 +249,10 @@ fn intersection<'k>(sets: &[Option<&'k Set>]) -> impl Iterator<Item = Member<'k>
     }
     present.sort_by_key(|set| set.len());
     let smallest = present.first().copied();
-    let others = present.into_iter().skip(1);
-    let others: Vec<&Set> = others.collect();
     smallest
         .into_iter()
         .flat_map(Set::iter)
-        .filter(move |member| others.iter().all(|set| set.contains(member)))
+        .filter(move |member| present[1..].iter().all(|set| set.contains(member)))
 }
 
 /// The members of the first set that no other set has: by looking each up in the others, or by removing those of the

@@ -123,11 +123,10 @@ fn getex(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mode = ctx.keyspace.expiry_mode();
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     access.note_miss();
-    let Some(value) = access.string()? else {
-        ctx.reply.null();
+    access.reply_string(&mut ctx.reply)?;
+    if !access.exists() {
         return Ok(());
-    };
-    ctx.reply.bulk(value);
+    }
     match option {
         GetexOption::None => {}
         GetexOption::Persist => {
@@ -179,8 +178,7 @@ fn getdel(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     access.note_miss();
-    let value = access.string()?;
-    ctx.reply.bulk_or_null(value);
+    access.reply_string(&mut ctx.reply)?;
     if access.remove() {
         access.note_event(EventClasses::GENERIC, "del");
         ctx.effects.emit(&[b"DEL", key]);

@@ -192,7 +192,7 @@ fn set_with_options(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     if options.get {
         access.note_miss();
-        ctx.reply.bulk_or_null(access.string()?);
+        access.reply_string(&mut ctx.reply)?;
     }
     let mut met = match options.condition {
         Condition::Always => true,
@@ -320,7 +320,7 @@ fn getset(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, value) = (args.at(1), args.at(2));
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     access.note_miss();
-    ctx.reply.bulk_or_null(access.string()?);
+    access.reply_string(&mut ctx.reply)?;
     overwrite(&mut access, value, Expiry::Never);
     ctx.effects.emit(&[b"SET", key, value]);
     Ok(())

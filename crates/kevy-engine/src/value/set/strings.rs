@@ -65,9 +65,11 @@ impl<'a> Strings<'a> {
 
     /// Where `string` is.
     pub(super) fn find(self, string: &[u8]) -> Option<Place> {
-        let data = self.data;
-        self.places()
-            .find(|place| data[place.string.clone()] == *string)
+        // Members often share a prefix, and the last byte tells most of them apart without a call of `memcmp`.
+        self.places().find(|place| {
+            let held = &self.data[place.string.clone()];
+            held.last() == string.last() && held == string
+        })
     }
 
     fn places(self) -> impl Iterator<Item = Place> + use<'a> {
