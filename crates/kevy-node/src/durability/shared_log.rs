@@ -14,7 +14,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64};
 
 /// The bits of [`SharedLog::state`].
 const IS_ALWAYS: u16 = 1;
@@ -53,6 +53,8 @@ pub(super) struct SharedLog {
     /// How many bytes recently logged commands such as `SUNIONSTORE` would read from their source keys during recovery.
     derived_bytes: AtomicU64,
     changes_saved: AtomicU64,
+    /// The Unix time of the last snapshot, or 0 while the log is not open.
+    saved_at_seconds: AtomicI64,
 }
 
 /// The log under its lock.
@@ -93,10 +95,21 @@ impl Drop for LogGuard<'_> {
             | bit(log.has_callers(), HAS_CALLERS)
             | bit(log.is_saving(), IS_SAVING)
             | bit(log.is_reloading(), IS_RELOADING);
-        if state != self.shared.state.load(Relaxed) || state & HAS_FAULT != 0 {
+        let before = self.shared.state.load(Relaxed);
+        if (state | before) & IS_SAVING != 0 {
+            self.publish_save_time();
+        }
+        if state != before || state & HAS_FAULT != 0 {
             *self.shared.fault.lock() = log.fault().cloned();
             self.shared.state.store(state, Release);
         }
+    }
+}
+
+impl LogGuard<'_> {
+    fn publish_save_time(&self) {
+        let seconds = self.log.snapshots.report.last_save_seconds;
+        self.shared.saved_at_seconds.store(seconds, Relaxed);
     }
 }
 
@@ -112,12 +125,13 @@ impl SharedLog {
         *self.log.lock() = Some(log);
         self.writer.store(NOT_WRITING, SeqCst);
         // Dropping the guard publishes the new log's flags in `state`.
-        drop(self.lock());
+        self.lock().inspect(LogGuard::publish_save_time);
     }
 
     pub(super) fn close(&self) {
         let log = self.log.lock().take();
         self.state.store(0, Release);
+        self.saved_at_seconds.store(0, Relaxed);
         drop(log);
     }
 
@@ -345,6 +359,11 @@ impl Durability {
             has_write_fault: self.has_log_fault(),
             ..log.save_report(env, shared.changes.load(Relaxed))
         })
+    }
+
+    /// The Unix time of the last snapshot, or of the opening of the log. `None` while the log is not open.
+    pub(crate) fn last_snapshot_seconds(&self) -> Option<i64> {
+        Some(self.shared.log.saved_at_seconds.load(Relaxed)).filter(|seconds| *seconds != 0)
     }
 
     /// The change count that the last snapshot covers, as of shard 0's last report.

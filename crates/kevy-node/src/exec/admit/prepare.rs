@@ -298,13 +298,14 @@ impl Shard {
     }
 
     /// Whether the current command may be so slow that the shard that owns store `id` should run it.
-    fn may_be_slow(&mut self, unit: &Unit, id: ShardId, found: Found, args: Args<'_>) -> bool {
+    fn may_be_slow(&mut self, unit: &mut Unit, id: ShardId, found: Found, args: Args<'_>) -> bool {
         let command = found.on_keys();
         if command.flags.contains(Flags::RUNS_SCRIPT) {
             return self.spares_clients(id) && self.scripts.analysis(command, args).may_loop;
         }
-        (0..unit.plan.keys().len())
-            .any(|at| self.may_be_slow_on(unit, id, found, args.at(unit.plan.keys()[at].0)))
+        self.metrics.grows_with_values(found.index)
+            && self.spares_clients(id)
+            && self.has_large_value(unit, args)
     }
 
     /// Adds the current command's stores to the list of stores to latch. Returns false if the command may access other stores too.

@@ -28,7 +28,7 @@ impl Shard {
     #[inline(never)]
     pub(in crate::exec) fn announce_if_long(
         &mut self,
-        unit: &Unit,
+        unit: &mut Unit,
         session: &Session,
         found: Found,
         args: Args<'_>,
@@ -53,19 +53,15 @@ impl Shard {
         }
     }
 
-    fn may_take_long(&mut self, unit: &Unit, found: Found, args: Args<'_>) -> bool {
+    fn may_take_long(&mut self, unit: &mut Unit, found: Found, args: Args<'_>) -> bool {
         // Assume that a transaction is slow, since it can hold any commands.
         let Handler::Engine(command) = found.handler else {
             return true;
         };
-        let keys = unit.plan.keys().len();
-        keys == 0
+        unit.plan.keys().is_empty()
             || (command.flags.contains(Flags::RUNS_SCRIPT)
                 && self.scripts.analysis(command, args).may_loop)
-            || (0..keys).any(|at| {
-                let (position, id) = unit.plan.keys()[at];
-                self.is_large(unit, id, args.at(position))
-            })
+            || self.has_large_value(unit, args)
     }
 
     /// Whether a key of a latched store has a large value.

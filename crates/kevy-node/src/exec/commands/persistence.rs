@@ -4,13 +4,13 @@ use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
 use crate::clients::Session;
 use crate::durability::{FileRead, SaveKind};
 use crate::exec::control::ControlRequest;
-use crate::exec::control::query::{Answer, Finish, Query, Reach};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_log::PIECE_BYTES;
 use kevy_log::history::Name;
 use kevy_proto::command::{Flags, Kind, Tip};
-use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const SAVING: NodeCommand = NodeCommand {
     arity: 1,
@@ -169,21 +169,19 @@ fn rewrite(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) ->
     Ok(Outcome::Ask(Query::Save(SaveKind::Rewrite, false), finish))
 }
 
-fn last_save(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    let finish = Finish::new(|shard, _, answers, reply| {
-        let reports = answers.into_iter().filter_map(Answer::save_report);
-        let seconds = reports.map(|report| report.last_save_seconds).min();
-        let of_dump = shard
-            .durability
-            .dump_report(&shard.env, 0)
-            .last_save_seconds;
-        let is_of_log = !shard.durability.keeps_dump();
-        reply.integer(seconds.filter(|_| is_of_log).unwrap_or(of_dump));
-    });
-    Ok(Outcome::Ask(
-        Query::Summary { histograms: false },
-        finish.reaching(Reach::First),
-    ))
+fn last_save(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let durability = &shard.durability;
+    let of_log = durability
+        .last_snapshot_seconds()
+        .filter(|_| !durability.keeps_dump());
+    let seconds = of_log.unwrap_or_else(|| durability.dump_report(&shard.env, 0).last_save_seconds);
+    Encoder::new(reply, session.client.version).integer(seconds);
+    Ok(Outcome::Replied)
 }
 
 /// `BACKUP.READ name offset length`. The reply is null if there is no such file.

@@ -166,49 +166,63 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         return Ok(Outcome::Replied);
     }
     let is_readonly = session.client.readonly;
+    // Only shard 0 knows the state of a stream, but every shard knows whether there is one.
+    if !(shard.role().streams() || shard.env.starts_as_replica()) {
+        let mut reply = Encoder::new(reply, session.client.version);
+        reply_role(shard, ReplicationReport::default(), is_readonly, &mut reply);
+        return Ok(Outcome::Replied);
+    }
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let mut report = report(answers);
-        if !is_readonly && shard.lacks_all_leases() {
-            report.hide_primary(&shard.env);
-        }
-        let offset = shard.offset_for_redis().unwrap_or(report.offset);
-        match &report.standing {
-            role @ ReportedRole::Replica { link, .. } => {
-                let (host, port) = role.primary().unwrap_or_default();
-                reply.array(5);
-                reply.bulk(b"slave");
-                reply.bulk(host.as_bytes());
-                reply.integer(i64::from(port));
-                reply.bulk(link.state.as_bytes());
-                reply.integer(link.offset.cast_signed());
-            }
-            ReportedRole::Alone | ReportedRole::Primary => {
-                let of_kevy = connected_replicas(&report)
-                    .map(|replica| (address_of(replica), replica.offset));
-                let of_redis = shard.redis_replicas().into_iter().map(|replica| {
-                    (
-                        replica.address.clone(),
-                        shard.offset_of_redis(&replica, offset),
-                    )
-                });
-                let replicas: Vec<_> = of_kevy.chain(of_redis).collect();
-                reply.array(3);
-                reply.bulk(b"master");
-                reply.integer(offset.cast_signed());
-                reply.array(replicas.len());
-                for ((host, port), offset) in replicas {
-                    reply.array(3);
-                    reply.bulk(host.as_bytes());
-                    reply.bulk(port.to_string().as_bytes());
-                    reply.bulk(offset.to_string().as_bytes());
-                }
-            }
-        }
+        reply_role(shard, report(answers), is_readonly, reply);
     });
     Ok(Outcome::Ask(
         Query::Summary { histograms: false },
         finish.reaching(Reach::First),
     ))
+}
+
+fn reply_role(
+    shard: &Shard,
+    mut report: ReplicationReport,
+    is_readonly: bool,
+    reply: &mut Encoder<'_>,
+) {
+    if !is_readonly && shard.lacks_all_leases() {
+        report.hide_primary(&shard.env);
+    }
+    let offset = shard.offset_for_redis().unwrap_or(report.offset);
+    match &report.standing {
+        role @ ReportedRole::Replica { link, .. } => {
+            let (host, port) = role.primary().unwrap_or_default();
+            reply.array(5);
+            reply.bulk(b"slave");
+            reply.bulk(host.as_bytes());
+            reply.integer(i64::from(port));
+            reply.bulk(link.state.as_bytes());
+            reply.integer(link.offset.cast_signed());
+        }
+        ReportedRole::Alone | ReportedRole::Primary => {
+            let of_kevy =
+                connected_replicas(&report).map(|replica| (address_of(replica), replica.offset));
+            let of_redis = shard.redis_replicas().into_iter().map(|replica| {
+                (
+                    replica.address.clone(),
+                    shard.offset_of_redis(&replica, offset),
+                )
+            });
+            let replicas: Vec<_> = of_kevy.chain(of_redis).collect();
+            reply.array(3);
+            reply.bulk(b"master");
+            reply.integer(offset.cast_signed());
+            reply.array(replicas.len());
+            for ((host, port), offset) in replicas {
+                reply.array(3);
+                reply.bulk(host.as_bytes());
+                reply.bulk(port.to_string().as_bytes());
+                reply.bulk(offset.to_string().as_bytes());
+            }
+        }
+    }
 }
 
 // ---- waiting ---------------------------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ use super::ControlRequest;
 use super::summary::Summary;
 use crate::base::{Reply, Slot};
 use crate::clients::{PauseMode, Session};
-use crate::durability::{SaveKind, SaveReport};
+use crate::durability::SaveKind;
 use crate::metrics::Histograms;
 use crate::replication::{ReplicaQuestion, ReplicationReport, RoleRequest};
 use crate::scopes::ScopeRequest;
@@ -140,14 +140,6 @@ impl Answer {
         match self {
             Self::Counts(counts) => counts,
             _ => Vec::new(),
-        }
-    }
-
-    /// The report on snapshots and the log, if this is a `Summary` that has one.
-    pub(crate) fn save_report(self) -> Option<SaveReport> {
-        match self {
-            Self::Summary(summary) => summary.persistence,
-            _ => None,
         }
     }
 

@@ -288,11 +288,12 @@ impl Shard {
                     .configure_store(&self.env, &mut self.stores, ShardId(index));
             });
         } else if let Query::Summary { .. } = query {
-            let figures = self.figures_of_all_stores();
+            let (figures, reach) = (self.figures_of_all_stores(), finish.1);
             finish = Finish::new(move |shard, slot, mut answers, reply| {
                 overlay(&mut answers, &figures);
                 finish.call(shard, slot, answers, reply);
-            });
+            })
+            .reaching(reach);
         }
         unit.reply_limit.spend(reply.len());
         Some(Asking {

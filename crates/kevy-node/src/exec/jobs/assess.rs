@@ -114,6 +114,28 @@ impl Shard {
         }
     }
 
+    /// As [`Shard::assess`], for the command that the unit has planned.
+    #[inline]
+    pub(super) fn assess_planned(
+        &mut self,
+        unit: &mut Unit,
+        found: Found,
+        args: Args<'_>,
+    ) -> Length {
+        let cost = self.commands.cost(found.index);
+        let is_short = self.jobs.threshold(&self.env).is_none_or(|threshold| {
+            (!threshold.is_zero() && cost::is_short(cost, args))
+                || (self.largest_value_bytes(unit, args))
+                    .and_then(|bytes| cost::at_most(cost, args, unit.plan.keys().len(), bytes))
+                    .is_some_and(|most| most < threshold / SMALLEST_PART)
+        });
+        if is_short {
+            Length::Short
+        } else {
+            self.assess(unit, found, args, None)
+        }
+    }
+
     #[inline(never)]
     fn assess_values(
         &mut self,

@@ -120,7 +120,7 @@ impl Shard {
         let length = if kind == JobKind::Script {
             Length::Short
         } else {
-            self.assess(unit, found, call.args, None)
+            self.assess_planned(unit, found, call.args)
         };
         if kind == JobKind::Read
             && session.may_use_jobs()

@@ -186,7 +186,7 @@ impl Shard {
         let is_script = command.kind.is_script();
         session.may_use_jobs()
             && !(is_script && (is_watched || !self.is_slow_script(command, args)))
-            && matches!(self.assess(unit, found, args, None), Length::Long(_))
+            && matches!(self.assess_planned(unit, found, args), Length::Long(_))
             && self.admits_speculation(unit, (command, args), !is_script)
     }
 

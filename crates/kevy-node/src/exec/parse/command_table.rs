@@ -1,5 +1,6 @@
 //! Looks up a command's metadata and handler by name.
 
+use super::recent::Recent;
 use crate::exec::commands::NodeCommand;
 use crate::exec::jobs::JobKind;
 use crate::exec::scripting::ENGINE_COMMANDS;
@@ -11,7 +12,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
 /// Longest name of a command or subcommand.
-const LONGEST_NAME: usize = 32;
+pub(super) const LONGEST_NAME: usize = 32;
 
 /// A reference to a command, implemented either by the engine or by the node.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +51,7 @@ pub(in crate::exec) enum Class {
 
 /// The properties of a command that routing checks for every request, precomputed from its metadata.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::exec) struct Traits {
     pub(in crate::exec) class: Class,
     pub(in crate::exec) may_write: bool,
@@ -57,6 +59,8 @@ pub(in crate::exec) struct Traits {
     pub(in crate::exec) may_grow: bool,
     /// Whether the command may allocate far more memory than the size of its request.
     pub(in crate::exec) may_amplify: bool,
+    /// The session may have to wait for another shard before its next request runs.
+    pub(in crate::exec) may_ask: bool,
     pub(in crate::exec) job: JobKind,
 }
 
@@ -76,6 +80,9 @@ impl Traits {
         Self {
             class,
             job,
+            may_ask: class == Class::Other
+                && matches!(named.handler, Handler::Node(_))
+                && !(flags.contains(Flags::FAST) || flags.contains(Flags::PUBSUB)),
             may_write: flags.contains(Flags::WRITE) || class == Class::Script,
             may_grow: flags.contains(Flags::DENYOOM)
                 || matches!(class, Class::Script | Class::Multi),
@@ -130,8 +137,7 @@ impl Class {
 #[derive(Debug)]
 pub struct CommandTable {
     rows: &'static Rows,
-    /// The last command found, spelled as the client sent it. Pipelines often repeat a command.
-    last: Option<Remembered>,
+    recent: Recent,
     /// The indexes of the top-level commands that count as unknown.
     disabled: Vec<usize>,
 }
@@ -146,32 +152,6 @@ struct Rows {
     all: Vec<Named>,
     /// The routing traits of each command in `all`.
     traits: Vec<Traits>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Remembered {
-    name: [u8; LONGEST_NAME],
-    length: usize,
-    found: Found,
-}
-
-impl Remembered {
-    fn new(name: &[u8], found: Found) -> Option<Self> {
-        let mut remembered = Self {
-            name: [0; LONGEST_NAME],
-            length: name.len(),
-            found,
-        };
-        remembered.name.get_mut(..name.len())?.copy_from_slice(name);
-        Some(remembered)
-    }
-
-    #[inline]
-    fn recall(&self, name: &[u8]) -> Option<Found> {
-        // Compare byte by byte: names are too short for a `memcmp` call to pay off.
-        let is_same = self.length == name.len() && self.name.iter().zip(name).all(|(a, b)| a == b);
-        is_same.then_some(self.found)
-    }
 }
 
 /// A command under its full name.
@@ -247,7 +227,7 @@ impl CommandTable {
     pub fn new() -> Self {
         Self {
             rows: &ROWS,
-            last: None,
+            recent: Recent::new(),
             disabled: Vec::new(),
         }
     }
@@ -364,7 +344,7 @@ impl CommandTable {
     /// Unknown command or subcommand, wrong number of arguments, worded as Redis does.
     #[inline]
     pub fn find(&mut self, args: Args<'_>) -> Result<Found, ErrorReply> {
-        if let Some(found) = self.last.as_ref().and_then(|last| last.recall(args.at(0)))
+        if let Some(found) = self.recent.get(args.at(0))
             && found.accepts(args.len())
         {
             return Ok(found);
@@ -386,7 +366,7 @@ impl CommandTable {
             ));
         }
         if self.rows.all[top_level].subcommands.is_empty() {
-            self.last = Remembered::new(name, found);
+            self.recent.insert(name, found);
         }
         Ok(found)
     }

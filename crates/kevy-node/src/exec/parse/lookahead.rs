@@ -180,6 +180,10 @@ impl Shard {
                 traits,
                 store,
             });
+            // The window is dropped when its session waits, so the later requests would be decoded again and again.
+            if traits.may_ask {
+                break;
+            }
             position = end;
         }
     }

@@ -2,3 +2,4 @@
 
 pub(crate) mod command_table;
 pub(super) mod lookahead;
+mod recent;

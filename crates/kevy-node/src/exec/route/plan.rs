@@ -6,6 +6,7 @@ use crate::exec::Unit;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_engine::executor::Reach;
+use kevy_engine::keyspace::Entry;
 use kevy_proto::resp::{Args, ErrorReply};
 
 impl Unit {
@@ -31,8 +32,40 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) -> Reach {
+        unit.largest_value_bytes = None;
         unit.plan
             .locate(command, args, self.env.map(), self.env.id())
+    }
+
+    /// The size of the largest value among the planned keys, whose stores must be latched. Several predictions of a command's time begin
+    /// with this, and most values are so small that they end there too. `None` if the plan lists no keys.
+    #[inline]
+    pub(in crate::exec) fn largest_value_bytes(
+        &mut self,
+        unit: &mut Unit,
+        args: Args<'_>,
+    ) -> Option<usize> {
+        if unit.largest_value_bytes.is_none() {
+            let sizes = unit.plan.keys().iter().map(|&(position, id)| {
+                let keyspace = self.stores.get(id).database(unit.selection.database);
+                keyspace
+                    .held(args.at(position))
+                    .map_or(0, Entry::plain_bytes)
+            });
+            unit.largest_value_bytes = sizes.max();
+        }
+        unit.largest_value_bytes
+    }
+
+    /// Whether one of the planned keys has a large value. Their stores must be latched.
+    pub(in crate::exec) fn has_large_value(&mut self, unit: &mut Unit, args: Args<'_>) -> bool {
+        let Some(&(_, first)) = unit.plan.keys().first() else {
+            return false;
+        };
+        let piece_bytes = self.stores.get(first).keyspace.piece_bytes();
+        self.largest_value_bytes(unit, args) > Some(piece_bytes)
+            && (unit.plan.keys().iter())
+                .any(|&(position, id)| self.is_large(unit, id, args.at(position)))
     }
 
     /// Decides whether the current command gets `-MOVED`. The answer is kept, because the master may change before the command runs.

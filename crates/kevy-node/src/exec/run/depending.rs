@@ -97,6 +97,18 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) {
+        // A write waits for its own commit anyway, so its keys are not worth a lookup unless their scopes matter.
+        let has_staged = |id: &ShardId| self.stores.latched(*id).log.has_staged();
+        if command.is_write() && self.scopes.is_none() && self.stores.held().iter().any(has_staged)
+        {
+            if let Some(id) = only {
+                return self.depend_on(unit, id);
+            }
+            for at in 0..self.stores.held().len() {
+                self.depend_on(unit, self.stores.held()[at]);
+            }
+            return;
+        }
         let mut positions = std::mem::take(&mut unit.key_positions);
         let database = (!command.is_write()).then_some(unit.selection.database);
         if names_all_keys(command, args, &mut positions) {

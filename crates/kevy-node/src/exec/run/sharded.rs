@@ -151,9 +151,9 @@ impl Shards for Latched<'_> {
     }
 
     fn record_by_key(&mut self, host: ShardId) {
-        self.shard.depend_on_read(self.unit, None, self.call);
         let may_write = self.call.command.is_write();
         self.shard.record_effects_by_key(self.unit, host, may_write);
+        self.shard.depend_on_read(self.unit, None, self.call);
         self.unit.asker = self.asker;
     }
 }

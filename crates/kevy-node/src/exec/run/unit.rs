@@ -20,6 +20,8 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) reply_limit: ReplyLimit,
     /// The stores of the running command's keys.
     pub(in crate::exec) plan: Plan,
+    /// The size of the largest value among those keys, once it has been looked up.
+    pub(in crate::exec) largest_value_bytes: Option<usize>,
     /// The running command is served here even if it came to the port of another shard.
     pub(in crate::exec) serves_all_slots: bool,
     /// The stores that the request is known to need, in any order and perhaps repeated.
