@@ -88,7 +88,9 @@ fn a_promoted_server_follows_its_configured_primary_once_that_has_taken_the_role
     let second = spec().start();
     run(&mut first.connect(), "SET k first");
     let shows = |server: &Server, value: &str| {
-        poll(|| (server.connect().run("GET k") == Reply::bulk(value)).then_some(())).expect(value);
+        // A primary that finds its successor disconnects its clients.
+        let read = || server.connect().try_ask(&["GET", "k"]).ok();
+        poll(|| read().filter(|reply| *reply == Reply::bulk(value))).expect(value);
     };
     shows(&second, "first");
     run(&mut second.connect(), "REPLICAOF NO ONE");
