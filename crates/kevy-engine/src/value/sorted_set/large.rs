@@ -12,8 +12,10 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-/// Removing one element by itself takes about as long as renumbering this many that stay.
-const REMOVAL_COST: usize = 40;
+/// Removing one element by itself takes about as long as passing over this many ids in the tree.
+const REMOVAL_COST: usize = 200;
+/// Unlinking one member from the hash table takes about as long as linking this many anew, in the order of their slots.
+const UNLINKING_COST: usize = 8;
 /// Fewer elements than this are always removed one by one.
 const LEAST_DETACHED: usize = 256;
 
@@ -158,7 +160,17 @@ impl Large {
     pub(super) fn remove_range(&mut self, ranks: &Range<usize>) -> Option<Removed> {
         let kept = self.len() - ranks.len();
         if ranks.len() >= LEAST_DETACHED.max(kept / REMOVAL_COST) && !self.is_captured() {
-            return Some(self.detach(ranks));
+            let before = self.heap_bytes();
+            let (slots, ranking) = if ranks.len() > kept / UNLINKING_COST {
+                self.keep_outside(ranks)
+            } else {
+                (self.detach(ranks), None)
+            };
+            return Some(Removed {
+                _slots: slots,
+                _ranking: ranking,
+                bytes: before.saturating_sub(self.heap_bytes()),
+            });
         }
         // Each removal from the hash table gives the freed id to the member with the highest id. So the highest id goes first, since
         // another order could invalidate ids that are still in the list.
@@ -168,11 +180,20 @@ impl Large {
         None
     }
 
-    /// Removes the elements in `ranks` by a few sequential passes over those that stay.
-    fn detach(&mut self, ranks: &Range<usize>) -> Removed {
-        let (before, len) = (self.heap_bytes(), self.len());
-        let kept = len - ranks.len();
-        let ranking = if ranks.len() > kept {
+    /// Removes the elements in `ranks`, and corrects the ids that this changes in one pass over the tree.
+    fn detach(&mut self, ranks: &Range<usize>) -> Vec<Vec<Slot>> {
+        let ids = self.unrank_range(ranks);
+        let (slots, new_ids) = self.members.remove_all(&ids);
+        let kept = self.len();
+        self.ranking
+            .renumber(&mut |id| ((id as usize).checked_sub(kept)).map_or(id, |at| new_ids[at]));
+        slots
+    }
+
+    /// Rebuilds the hash table from the elements outside of `ranks`. Returns the slots of the others, and the old tree if it was rebuilt too.
+    fn keep_outside(&mut self, ranks: &Range<usize>) -> (Vec<Vec<Slot>>, Option<Ranking>) {
+        let (len, kept) = (self.len(), self.len() - ranks.len());
+        let old = if ranks.len() > kept {
             let mut outside =
                 (self.ranking.range(0..ranks.start)).chain(self.ranking.range(ranks.end..len));
             let outside = (0..kept).map(|_| outside.next().expect("that many stay"));
@@ -199,11 +220,7 @@ impl Large {
             self.members.swap(id, new);
             new
         });
-        Removed {
-            _slots: self.members.split_off(kept),
-            _ranking: ranking,
-            bytes: before.saturating_sub(self.heap_bytes()),
-        }
+        (self.members.split_off(kept), old)
     }
 
     /// Takes the elements in `ranks` out of the tree, a leaf at a time, and returns their ids.

@@ -25,7 +25,7 @@ const NONE: u32 = u32::MAX;
 /// A scan step visits at most this many buckets per requested element, which bounds its work when
 /// most buckets are empty.
 const BUCKETS_PER_ELEMENT: usize = 10;
-/// How many slots are chained in one step when all chains are rebuilt.
+/// When many slots are linked or unlinked, the buckets of this many are prefetched together.
 const LINKED_TOGETHER: usize = 64;
 
 /// One member, in 28 bytes.
@@ -144,7 +144,7 @@ impl Members {
         id
     }
 
-    /// Exchanges the ids of two members. Nothing can be found until [`Members::split_off`] has been called.
+    /// Exchanges the ids of two members, but leaves the chains as they are. [`Members::split_off`] rebuilds them.
     #[inline]
     pub(super) fn swap(&mut self, one: u32, other: u32) {
         self.slots.swap(one as usize, other as usize);
@@ -173,6 +173,51 @@ impl Members {
             }
         }
         removed
+    }
+
+    /// Removes the members with these distinct ids, and returns their slots. The members whose ids are then too high take over freed ids.
+    /// Their new ids are returned too, at the index of the old id less the new length.
+    pub(super) fn remove_all(&mut self, ids: &[u32]) -> (Vec<Vec<Slot>>, Vec<u32>) {
+        let (len, kept) = (self.len() as u32, (self.len() - ids.len()) as u32);
+        let mut new_ids: Vec<u32> = (kept..len).collect();
+        for ids in ids.chunks(LINKED_TOGETHER) {
+            self.prefetch_chains(ids);
+            for &id in ids {
+                let slot = &self.slots[id as usize];
+                self.member_bytes -= slot.member.heap_bytes();
+                self.redirect(id, slot.next);
+                if let Some(at) = id.checked_sub(kept) {
+                    new_ids[at as usize] = NONE;
+                }
+            }
+        }
+        let moving: Vec<u32> = (new_ids.iter().copied().filter(|id| *id != NONE)).collect();
+        let mut vacant = ids.iter().copied().filter(|id| *id < kept);
+        for moving in moving.chunks(LINKED_TOGETHER) {
+            self.prefetch_chains(moving);
+            for (&id, new) in moving.iter().zip(&mut vacant) {
+                self.redirect(id, new);
+                self.swap(id, new);
+                new_ids[(id - kept) as usize] = new;
+            }
+        }
+        let removed = self.slots.split_off(kept as usize);
+        while self.slots.len() < self.buckets.len() / 2 {
+            self.join_bucket();
+        }
+        (removed, new_ids)
+    }
+
+    /// Prefetches these slots, then their buckets, then the first two slots of those, so that the cache misses of each step overlap.
+    fn prefetch_chains(&self, ids: &[u32]) {
+        let slots = || ids.iter().map(|id| &self.slots[*id as usize]);
+        let buckets = || slots().map(|slot| &self.buckets[self.bucket_of(slot.hash)]);
+        slots().for_each(|slot| prefetch(&slot.hash));
+        buckets().for_each(prefetch);
+        let firsts = || buckets().map(|first| &self.slots[*first as usize].next);
+        firsts().for_each(prefetch);
+        let seconds = firsts().filter(|second| **second != NONE);
+        seconds.for_each(|second| prefetch(&self.slots[*second as usize].next));
     }
 
     /// Removes the member with this id. If another member was last, it takes over the id, and its old id is returned.

@@ -553,7 +553,11 @@ mod tests {
     fn removing_a_large_part_keeps_the_rest_searchable_and_changeable() {
         let limits = EncodingLimits::default();
         let name = |number: usize| alloc::format!("{number:>width$}", width = number % 30);
-        for ranks in [0..4000, 100..4900, 1000..5000, 0..5000, 2000..3000] {
+        let most = [0..4000, 100..4900, 1000..5000, 0..5000];
+        for ranks in most
+            .into_iter()
+            .chain([2000..3000, 0..500, 4500..5000, 300..800])
+        {
             let mut set = SortedSet::default();
             (0..5000)
                 .rev()
