@@ -38,7 +38,11 @@ impl Settings {
         resolve: &dyn Fn(&mut Self),
     ) -> Vec<(String, Vec<u8>)> {
         let lower: Vec<_> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
-        let is_glob = |pattern: &Vec<u8>| pattern.iter().any(|byte| b"*?[\\".contains(byte));
+        let is_glob = |pattern: &Vec<u8>| {
+            pattern
+                .iter()
+                .any(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'))
+        };
         let first_match = |name: &str| {
             let is_match = |p| {
                 if is_glob(p) {

@@ -90,6 +90,15 @@ impl Keyspace {
         }
     }
 
+    /// As [`Keyspace::prefetch_keys`], for keys that are about to be deleted.
+    #[cfg(feature = "search")]
+    pub(crate) fn prefetch_deletions(&self, keys: &[&[u8]]) {
+        keys.iter().filter_map(|key| key.first()).for_each(prefetch);
+        self.prefetch_keys(keys.iter().copied());
+        let hashes = keys.iter().map(|key| self.table.hash(key));
+        self.table.prefetch_removals(hashes);
+    }
+
     /// The table of `prefix`, or the selected one if that has no keys.
     #[inline]
     fn table_to_prefetch(&self, prefix: u32) -> &SegmentedTable<Entry> {

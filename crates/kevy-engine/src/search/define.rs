@@ -4,7 +4,9 @@ use super::catalog::Catalog;
 use super::maintained::Maintained;
 use crate::commands::is_option;
 use crate::index_requests::deletes_documents;
+use crate::keyspace::Keyspace;
 use crate::{Context, EventClasses};
+use alloc::vec::Vec;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_search::{Definition, INDEX_EXISTS};
 
@@ -117,10 +119,7 @@ pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Err
     });
     let dropped = dropped.ok_or(UNKNOWN_TO_DELETION)?;
     if deletes {
-        dropped
-            .index()
-            .keys()
-            .for_each(|key| _ = delete_key(cx, key));
+        delete_keys(cx, dropped.index().keys());
     }
     emit(cx, "FT.DROPINDEX", [dropped.definition().name()]);
     cx.reply.ok();
@@ -134,6 +133,17 @@ pub(super) fn check_database(selected: u32) -> Result<(), ErrorReply> {
     (selected == 0)
         .then_some(())
         .ok_or(ErrorReply::text("ERR search indexes cover only database 0"))
+}
+
+/// Deletes keys in batches whose cache misses overlap.
+fn delete_keys<'a>(cx: &mut Context<'_>, mut keys: impl Iterator<Item = &'a [u8]>) {
+    let mut batch = Vec::with_capacity(Keyspace::PREFETCHED_KEYS);
+    while let Some(first) = keys.next() {
+        batch.push(first);
+        batch.extend(keys.by_ref().take(Keyspace::PREFETCHED_KEYS - 1));
+        cx.keyspace.prefetch_deletions(&batch);
+        batch.drain(..).for_each(|key| _ = delete_key(cx, key));
+    }
 }
 
 /// Deletes a key as `DEL` does, and returns whether it existed.

@@ -104,10 +104,15 @@ pub(super) fn inverted(bytes: &[u8]) -> alloc::vec::Vec<u8> {
 pub(super) fn zip_words(target: &mut [u8], source: &[u8], operation: impl Fn(u64, u64) -> u64) {
     let (words, rest) = target.as_chunks_mut::<WORD_BYTES>();
     let (source_words, source_rest) = source.as_chunks::<WORD_BYTES>();
-    for (word, source) in words.iter_mut().zip(source_words) {
-        let result = operation(u64::from_ne_bytes(*word), u64::from_ne_bytes(*source));
-        *word = result.to_ne_bytes();
-    }
+    with_wide_vectors(
+        #[inline(always)]
+        || {
+            for (word, source) in words.iter_mut().zip(source_words) {
+                let result = operation(u64::from_ne_bytes(*word), u64::from_ne_bytes(*source));
+                *word = result.to_ne_bytes();
+            }
+        },
+    );
     for (byte, source) in rest.iter_mut().zip(source_rest) {
         *byte = operation(u64::from(*byte), u64::from(*source)) as u8;
     }
