@@ -7,6 +7,9 @@ use kevy_proto::resp::{Args, RequestBuffer};
 use crate::examples::run_example;
 use crate::{KevyError, KevyResult};
 
+/// The words and the bytes for which a new call has room, so that most calls never grow their buffers.
+const USUAL_SIZE: (usize, usize) = (6, 120);
+
 /// Whether a command changes anything.
 ///
 /// ```
@@ -72,18 +75,20 @@ impl Call {
     /// Starts a read-only command.
     #[doc = run_example!("assert_eq!(Call::read(\"GET\").key(b\"name\").access(), Access::Read);")]
     pub fn read(name: &str) -> Self {
-        Self::new(name.as_bytes(), Access::Read)
+        Self::new(name.as_bytes(), Access::Read, USUAL_SIZE)
     }
 
     /// Starts a command that may write.
     #[doc = run_example!("assert_eq!(Call::write(\"DEL\").key(b\"name\").access(), Access::Write);")]
     pub fn write(name: &str) -> Self {
-        Self::new(name.as_bytes(), Access::Write)
+        Self::new(name.as_bytes(), Access::Write, USUAL_SIZE)
     }
 
-    fn new(name: &[u8], access: Access) -> Self {
+    fn new(name: &[u8], access: Access, (words, bytes): (usize, usize)) -> Self {
+        let mut request = RequestBuffer::with_capacity(words, bytes);
+        request.push(name);
         Self {
-            request: RequestBuffer::from_slices([name]),
+            request,
             key: Key::Nothing,
             access,
             wait: Wait::Usual,
@@ -104,14 +109,16 @@ assert_eq!(call.key_bytes(), Some(&b\"queue\"[..]));")]
                 "a command without words".to_owned(),
             ));
         };
-        let mut call = Self::new(name.as_ref(), Access::Write);
+        let bytes = args.iter().map(|arg| arg.as_ref().len()).sum();
+        let mut call = Self::new(name.as_ref(), Access::Write, (args.len(), bytes));
         let publishes = |command: &&[u8]| name.as_ref().eq_ignore_ascii_case(command);
         if [&b"PUBLISH"[..], b"SPUBLISH"].iter().any(publishes) {
             call.key = Key::Channel(1);
         } else if !rest.is_empty() {
             call.key = Key::At(1);
         }
-        Ok(rest.iter().fold(call, Self::arg))
+        rest.iter().for_each(|arg| call.request.push(arg.as_ref()));
+        Ok(call)
     }
 
     /// Adds a key; the first one decides where the command goes.

@@ -4,6 +4,9 @@ use crate::{KevyError, KevyResult};
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::time::Duration;
 
+/// The words and the bytes for which a new call has room, so that most calls never grow their buffers.
+const USUAL_SIZE: (usize, usize) = (6, 120);
+
 /// A command with its arguments. Use it for commands that have no typed method.
 ///
 /// ```
@@ -34,8 +37,12 @@ impl Call {
     /// # Ok::<(), kevy_embedded::KevyError>(())
     /// ```
     pub fn new(name: &str) -> Self {
+        Self::with_room(USUAL_SIZE).arg(name)
+    }
+
+    fn with_room((words, bytes): (usize, usize)) -> Self {
         Self {
-            request: RequestBuffer::from_slices([name.as_bytes()]),
+            request: RequestBuffer::with_capacity(words, bytes),
             refusal: None,
         }
     }
@@ -56,10 +63,10 @@ impl Call {
         if args.is_empty() {
             return Err(KevyError::InvalidInput("the command is empty".to_owned()));
         }
-        Ok(Self {
-            request: RequestBuffer::from_slices(args.iter().map(AsRef::as_ref)),
-            refusal: None,
-        })
+        let bytes = args.iter().map(|arg| arg.as_ref().len()).sum();
+        let mut call = Self::with_room((args.len(), bytes));
+        args.iter().for_each(|arg| call.request.push(arg.as_ref()));
+        Ok(call)
     }
 
     /// Adds an argument.
