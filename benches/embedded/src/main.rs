@@ -6,10 +6,19 @@
 //!
 //! Rounds are interleaved: each of them has a short slice for every store, so that whatever else the machine does meets all of them. What
 //! is told is the median over all rounds, and how it compares with kevy's. Needs a `redis-server` on the path.
+//!
+//! With the argument `costs`, it measures the CPU time of every command instead. A further argument selects the rows that contain it.
 
 #![forbid(unsafe_code)]
 
+mod costs;
 mod measure;
+#[expect(
+    dead_code,
+    reason = "only perfgate checks that every command has a row"
+)]
+#[path = "../../src/costs/rows.rs"]
+mod rows;
 mod stores;
 
 use measure::{KEYS, Workload, compare};
@@ -57,6 +66,12 @@ fn load_average() -> String {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    let mut arguments = std::env::args().skip(1);
+    match arguments.next().as_deref() {
+        Some("costs") => return costs::compare(&arguments.next().unwrap_or_default()),
+        Some(other) => return Err(format!("unknown argument {other}; try costs").into()),
+        None => {}
+    }
     let cores = std::thread::available_parallelism()?;
     println!("{cores} cores, load average before: {}", load_average());
     compare("In memory", in_memory()?, Workload::Both);

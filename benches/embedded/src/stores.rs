@@ -332,6 +332,15 @@ impl Redis {
         Ok(server)
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// The address of its Unix socket.
+    pub(crate) fn url(&self) -> String {
+        format!("unix://{}", self.client.get_connection_info().addr())
+    }
+
     fn start(options: &[&str]) -> Opened<Self> {
         let directory = TempDir::new()?;
         let socket: PathBuf = directory.path().join("redis.sock");

@@ -1,5 +1,6 @@
 //! `--costs`: the server's CPU time for every command, as a ratio to that of the best peer.
 
+mod interface;
 mod rows;
 
 use std::io::{Read, Write};
@@ -8,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use self::rows::{Interface, Setting};
+use self::interface::{Interface, encoded};
+use self::rows::Setting;
 use crate::control::{Control, Value, encode};
 use crate::error::{Doing, Error};
 use crate::harness::{Findings, Harness, turns};
@@ -171,6 +173,7 @@ impl Server {
         })
         .filling()
         {
+            let batch: Vec<_> = batch.iter().map(encoded).collect();
             if !succeeds(&mut control, &batch)? {
                 return Err(Error::Reply(
                     "a server cannot hold the data of --costs. Use Redis 7.4, Valkey 9 or later"
@@ -298,4 +301,24 @@ fn table(cells: &[Cell], names: &[&str]) -> String {
         aligned(&lines, 1),
         ratios.len()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::rows::is_covered;
+
+    #[test]
+    fn every_command_of_the_reference_has_a_row_or_a_reason() {
+        // Another test keeps the reference equal to the server's table of commands.
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/COMMANDS.md");
+        let reference = std::fs::read_to_string(path).unwrap();
+        let names = (reference.lines())
+            .filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0));
+        let names: Vec<_> = names
+            .map(|name| name.to_ascii_lowercase().replace(' ', "|"))
+            .collect();
+        let missing: Vec<_> = names.iter().filter(|name| !is_covered(name)).collect();
+        assert!(names.len() > 400 && missing.is_empty(), "{missing:?}");
+        assert!(!is_covered("getnew") && !is_covered("client|new"));
+    }
 }

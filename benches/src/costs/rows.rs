@@ -1,9 +1,4 @@
-//! Reads the table of rows, and fills in its placeholders.
-
-use clap::ValueEnum;
-use serde::Serialize;
-
-use crate::control::encode;
+//! Reads the table of rows, and fills in its placeholders. The benchmarks of the libraries include this file too.
 
 const TEXT: &str = include_str!("rows.txt");
 /// The hash tags of the first shard and of the last, with any number of shards up to 4. With more, they are still on different ones.
@@ -13,20 +8,9 @@ const LIBRARY: &str = "#!lua name=costs
 redis.register_function{function_name = 'read', callback = function(keys) return redis.call('GET', keys[1]) end, flags = {'no-writes'}}";
 /// The SHA-1 of `return 1`.
 const DIGEST: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
-/// Calls the commands of a row, whose arguments are the keys and then the other words. `WORDS` names them.
-const CALL: &str = "redis.call(WORDS)";
 
-/// How the requests of a row reach the server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Interface {
-    Resp2,
-    Resp3,
-    /// Between MULTI and EXEC
-    Multi,
-    /// By redis.call, in a script that declares the keys
-    Script,
-}
+/// The words of a request.
+pub(super) type Words = Vec<Vec<u8>>;
 
 /// The values of the placeholders.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +54,7 @@ pub(super) fn is_covered(name: &str) -> bool {
 
 impl Setting<'_> {
     /// The requests that create the data, in batches.
-    pub(super) fn filling(self) -> impl Iterator<Item = Vec<Vec<u8>>> {
+    pub(super) fn filling(self) -> impl Iterator<Item = Vec<Words>> {
         lines().flat_map(move |line| {
             let (kind, requests) = line.split_at(1);
             let count = match kind {
@@ -81,7 +65,7 @@ impl Setting<'_> {
             let numbered = move |number: usize| {
                 let other = (number + self.size / 2).to_string();
                 let row = (requests.replace("#I", &number.to_string())).replace("#J", &other);
-                self.requests(&row, Interface::Resp2)
+                self.commands(&row)
             };
             (0..count).step_by(MOST_ARGUMENTS).map(move |first| {
                 (first..count.min(first + MOST_ARGUMENTS))
@@ -91,49 +75,19 @@ impl Setting<'_> {
         })
     }
 
-    /// The encoded requests of one round of `row`.
-    pub(super) fn requests(self, row: &str, interface: Interface) -> Vec<Vec<u8>> {
-        let plain = |words: &[&str]| encode(words.iter().map(|word| word.as_bytes()));
-        let commands = row.split(';').map(|request| {
-            let words = request.split_whitespace();
-            let words: Vec<_> = words.flat_map(|word| self.expand(word)).collect();
-            encode(words.iter().map(Vec::as_slice))
-        });
-        match interface {
-            Interface::Resp2 | Interface::Resp3 => commands.collect(),
-            Interface::Multi => ([plain(&["MULTI"])]
-                .into_iter()
-                .chain(commands)
-                .chain([plain(&["EXEC"])]))
-            .collect(),
-            Interface::Script => vec![self.script(row)],
-        }
+    /// The requests of one round of `row`.
+    pub(super) fn commands(self, row: &str) -> Vec<Words> {
+        let words = |request: &str| {
+            (request
+                .split_whitespace()
+                .flat_map(|word| self.expand(word)))
+            .collect()
+        };
+        row.split(';').map(words).collect()
     }
 
-    fn script(self, row: &str) -> Vec<u8> {
-        let (mut lists, mut code) = ([Vec::new(), Vec::new()], String::new());
-        for request in row.split(';') {
-            let mut words = request.split_whitespace();
-            let mut names = vec![format!("'{}'", words.next().unwrap_or_default())];
-            for word in words {
-                let at = usize::from(!word.starts_with(['@', '%']));
-                for value in self.expand(word) {
-                    lists[at].push(value);
-                    names.push(format!("{}[{}]", ["KEYS", "ARGV"][at], lists[at].len()));
-                }
-            }
-            code += &CALL.replace("WORDS", &names.join(","));
-        }
-        let head = ["EVAL".into(), code, lists[0].len().to_string()].map(String::into_bytes);
-        encode(
-            [&head[..], &lists[0], &lists[1]]
-                .concat()
-                .iter()
-                .map(Vec::as_slice),
-        )
-    }
-
-    fn expand(self, word: &str) -> Vec<Vec<u8>> {
+    /// The words that `word` of a row stands for.
+    pub(super) fn expand(self, word: &str) -> Vec<Vec<u8>> {
         let few = self.size.min(MOST_ARGUMENTS);
         let each = |words: &dyn Fn(usize) -> Vec<String>| {
             (0..few).flat_map(words).map(String::into_bytes).collect()
@@ -156,40 +110,5 @@ impl Setting<'_> {
                 .replace("#M", &(self.size / 2).to_string()),
         };
         vec![text.into_bytes()]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_command_of_the_reference_has_a_row_or_a_reason() {
-        // Another test keeps the reference equal to the server's table of commands.
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/COMMANDS.md");
-        let reference = std::fs::read_to_string(path).unwrap();
-        let names = (reference.lines())
-            .filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0));
-        let names: Vec<_> = names
-            .map(|name| name.to_ascii_lowercase().replace(' ', "|"))
-            .collect();
-        let missing: Vec<_> = names.iter().filter(|name| !is_covered(name)).collect();
-        assert!(names.len() > 400 && missing.is_empty(), "{missing:?}");
-        assert!(!is_covered("getnew") && !is_covered("client|new"));
-    }
-
-    #[test]
-    fn a_script_declares_the_keys_of_its_row() {
-        let setting = Setting {
-            size: 2,
-            is_spread: true,
-            payload: b"",
-        };
-        let code = "redis.call('COPY',KEYS[1],KEYS[2])redis.call('SADD',KEYS[3],ARGV[1],ARGV[2])";
-        let expected = ["EVAL", code, "3", "{b}x", "{a}y", "{b}z", "e0", "e1"];
-        assert_eq!(
-            setting.requests("COPY @x %y; SADD @z #E", Interface::Script),
-            [encode(expected.iter().map(|word| word.as_bytes()))]
-        );
     }
 }
