@@ -194,7 +194,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "kevy-embedded-benches",
         directory: "benches/embedded",
-        may_import: &["kevy-embedded"],
+        may_import: &["kevy-embedded", "kevy-client"],
         runtime: &[],
         pure: false,
         no_std: false,
