@@ -27,10 +27,18 @@ impl Settings {
     /// ports.
     pub fn replication_port_base(&self) -> u16 {
         match self.replication.listen_port_base {
-            // Validation rejects an overflow here whenever replication is on.
+            // Validation rejects an overflow here whenever these ports are required.
             0 => self.server.port.saturating_add(OFFSET_FROM_PORT),
             base => base,
         }
+    }
+
+    /// Whether this is a plain replica with the default replication ports. It can do without them, even after a promotion.
+    pub fn has_optional_replication_ports(&self) -> bool {
+        self.replication.role == ReplicationRole::Replica
+            && self.replication.listen_port_base == 0
+            && !self.elects()
+            && !self.has_scopes()
     }
 
     /// The host, if one is set, and the port under which a primary is to list this replica.

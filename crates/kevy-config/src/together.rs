@@ -157,7 +157,7 @@ impl Draft {
             "cluster-enabled",
             "replication-role",
         ];
-        if self.any_faulty(&names) {
+        if self.any_faulty(&names) || self.settings.has_optional_replication_ports() {
             return;
         }
         let own = self.ports_from(self.settings.replication_ports_from());

@@ -73,13 +73,8 @@ pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> 
 pub(crate) fn bind_for_role(
     mut settings: Settings,
 ) -> Result<(ListenersByShard, ReplicationRole), StartError> {
-    let replication = &settings.replication;
-    let is_optional = replication.role == ReplicationRole::Replica
-        && replication.listen_port_base == 0
-        && !settings.elects()
-        && !settings.has_scopes();
     let listeners = match bind(&settings) {
-        Err(error) if is_optional => {
+        Err(error) if settings.has_optional_replication_ports() => {
             settings.replication.role = ReplicationRole::Standalone;
             let listeners = bind(&settings)?;
             tracing::warn!(

@@ -382,6 +382,13 @@ fn invalid_replication_settings_are_reported_with_their_line_number() {
 }
 
 #[test]
+fn a_replica_may_have_a_port_that_leaves_no_room_for_the_default_replication_ports() {
+    let text =
+        "[server]\nport = 60000\n[replication]\nrole = 'replica'\nupstream = 'redis://a:6379'";
+    assert!(resolved(&file(text)).has_optional_replication_ports());
+}
+
+#[test]
 fn misspelled_variables_warn_but_kubernetes_and_test_variables_do_not() {
     let quiet = environment(&[
         ("PATH", "/bin"),
