@@ -13,6 +13,8 @@
 mod answer;
 mod restart;
 
+pub(super) use restart::warn_of_promotion;
+
 use super::events::{Event, Notice};
 use super::messages::{NodeMessage, ShardMessage};
 use super::requests::RoleRequest;
@@ -206,7 +208,7 @@ impl Replication {
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         match change.filter(|change| is_overdue(change)).map(|change| (&change.role_request, &change.step)) {
             None => {}
-            Some((_, Step::Checking(_))) => self.stay_promoted(),
+            Some((_, Step::Checking(_))) => self.stay_promoted(restart::UNANSWERED),
             Some((RoleRequest::Lead { .. }, step @ (Step::Stopping(_) | Step::AwaitingMajority))) => {
                 // The record of the cut-over cannot be recalled from the network, so its outcome is as uncertain as that of a write.
                 let why = if *step == Step::AwaitingMajority { UNCONFIRMED } else { UNREPLICATED };

@@ -1,5 +1,6 @@
 //! Chooses and sets up the node's replication role at startup.
 
+use super::change::warn_of_promotion;
 use super::config::new_sink;
 use super::cut_over;
 use super::dataset::{Integrity, Reads};
@@ -37,14 +38,11 @@ impl Replication {
         warn_of_member_data(cx.env, recovered.as_ref());
         let settings = &mut cx.env.settings_mut().replication;
         if provenance.is_promoted() {
-            tracing::warn!(
-                "Starting as a primary: this server was promoted, and following {} again would discard the later writes. Remove that primary from the configuration, or send REPLICAOF to follow it all the same",
-                settings.upstream.as_deref().unwrap_or_default()
-            );
-            let configured = settings.upstream.as_deref().and_then(by_client_port);
+            let upstream = settings.upstream.clone().unwrap_or_default();
             let mut primary = Self::lead_from(cx, shared, recovered, provenance);
-            if let Some((configured, branch)) = configured.zip(last_branch) {
-                primary.ask_for_successor(cx.env, configured, branch);
+            match by_client_port(&upstream).zip(last_branch) {
+                Some((configured, branch)) => primary.ask_for_successor(cx.env, configured, branch),
+                None => warn_of_promotion(&upstream, "cannot be asked whether it has taken over"),
             }
             return Some(primary);
         }
