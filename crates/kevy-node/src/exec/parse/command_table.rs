@@ -12,7 +12,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
 /// Longest name of a command or subcommand.
-pub(super) const LONGEST_NAME: usize = 32;
+const LONGEST_NAME: usize = 32;
 
 /// A reference to a command, implemented either by the engine or by the node.
 #[derive(Clone, Copy, Debug)]
