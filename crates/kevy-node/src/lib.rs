@@ -34,7 +34,7 @@ mod store;
 // crate root.
 use base::mutants;
 
-pub use base::process::{LoadingProgress, Process, Usage};
+pub use base::process::{LoadingProgress, Process};
 pub use base::{
     GroupMemory, Injection, Mutation, ShardConfig, Tuning, events, fitting_maxmemory, memory_limit,
 };

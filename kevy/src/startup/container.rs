@@ -20,7 +20,7 @@ impl Container {
     /// Reads the limits that are below the machine's memory.
     pub(crate) fn detect() -> Self {
         let memberships = read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let machine_bytes = super::usage::usage().machine_bytes;
+        let machine_bytes = super::usage::machine_bytes();
         Self::read(Path::new("/sys/fs/cgroup"), &memberships, machine_bytes)
     }
 

@@ -1,30 +1,34 @@
 //! Reads the process's memory and CPU usage.
 
-use kevy_node::Usage;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
+use std::time::Duration;
 
-/// The current resource usage. Values that cannot be read are zero.
-pub(crate) fn usage() -> Usage {
-    static MACHINE_BYTES: LazyLock<u64> = LazyLock::new(|| field(&read("/proc/meminfo"), 1) * 1024);
+/// The user and the system CPU time; zeros if they cannot be read.
+pub(crate) fn cpu_time() -> [Duration; 2] {
     // `/proc/self/stat` has these too, but takes several times as long for each thread, and every `INFO` asks.
     let times = getrusage(UsageWho::RUSAGE_SELF).map(|it| [it.user_time(), it.system_time()]);
-    let micros = |time: TimeVal| time.num_microseconds() as u64;
-    let [user_micros, system_micros] = times.map_or([0, 0], |times| times.map(micros));
-    Usage {
-        resident_bytes: resident_bytes(),
-        machine_bytes: *MACHINE_BYTES,
-        user_micros,
-        system_micros,
-    }
+    let duration = |time: TimeVal| Duration::from_micros(time.num_microseconds() as u64);
+    times.map(|times| times.map(duration)).unwrap_or_default()
 }
 
-/// Resident memory, in bytes; zero if it cannot be read.
-fn resident_bytes() -> u64 {
-    field(&read("/proc/self/statm"), 1) * rustix::param::page_size() as u64
+/// The memory of the machine, in bytes; zero if it cannot be read.
+pub(crate) fn machine_bytes() -> u64 {
+    field(&read("/proc/meminfo"), 1) * 1024
+}
+
+/// Resident memory, in bytes; zero if it cannot be read. The process must not fork after the first call.
+pub(crate) fn resident_bytes() -> u64 {
+    // The file stays open, because opening it takes several times as long as reading it.
+    static STATM: LazyLock<io::Result<File>> = LazyLock::new(|| File::open("/proc/self/statm"));
+    let mut text = [0; 256];
+    let length = (STATM.as_ref().ok()).and_then(|file| file.read_at(&mut text, 0).ok());
+    field(&String::from_utf8_lossy(&text[..length.unwrap_or(0)]), 1)
+        * rustix::param::page_size() as u64
 }
 
 /// The part of the resident memory that no file backs: the heap and the stacks, without the code.
@@ -57,9 +61,8 @@ mod tests {
 
     #[test]
     fn the_usage_of_this_process_is_reported_as_nonzero() {
-        let usage = usage();
-        assert!(usage.resident_bytes > 1 << 16 && usage.machine_bytes > usage.resident_bytes);
-        assert!(usage.user_micros + usage.system_micros > 0);
+        assert!((1 << 16..machine_bytes()).contains(&resident_bytes()));
+        assert_ne!(cpu_time(), [Duration::ZERO; 2]);
     }
 
     #[test]

@@ -28,8 +28,12 @@ pub struct Process {
     pub sleep: Option<fn(Duration)>,
     /// Rewrites the configuration file atomically (`CONFIG REWRITE`).
     pub rewrite_config: Option<RewriteConfig>,
-    /// Reads the resource usage of the process (`INFO memory`, `INFO cpu`).
-    pub usage: Option<fn() -> Usage>,
+    /// Reads the user and the system CPU time of the process.
+    pub cpu_time: Option<fn() -> [Duration; 2]>,
+    /// Reads the resident memory of the process, in bytes.
+    pub resident_bytes: Option<fn() -> u64>,
+    /// Memory of the machine, in bytes.
+    pub machine_bytes: u64,
     /// Resident memory at startup, excluding the program's code, in bytes.
     pub startup_bytes: u64,
     /// Changes how much is logged (`CONFIG SET loglevel`).
@@ -83,15 +87,14 @@ pub(crate) type RewriteConfig = fn(
     edit: &dyn Fn(&str) -> Result<String, String>,
 ) -> std::io::Result<()>;
 
-/// The resource usage of the process. A field is zero if the operating system does not report it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Memory that is resident, in bytes.
-    pub resident_bytes: u64,
-    /// Memory of the machine, in bytes.
-    pub machine_bytes: u64,
-    /// User CPU time, in microseconds.
-    pub user_micros: u64,
-    /// System CPU time, in microseconds.
-    pub system_micros: u64,
+impl Process {
+    /// The user and the system CPU time, or zeros if the host does not report them.
+    pub(crate) fn cpu_time(&self) -> [Duration; 2] {
+        self.cpu_time.map(|read| read()).unwrap_or_default()
+    }
+
+    /// The resident memory, or zero if the host does not report it.
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.resident_bytes.map_or(0, |read| read())
+    }
 }

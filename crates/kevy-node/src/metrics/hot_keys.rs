@@ -186,9 +186,7 @@ impl Survey {
 }
 
 fn cpu_time(env: &Env) -> CpuTime {
-    let usage = env.config().process.usage.map(|usage| usage());
-    let usage = usage.unwrap_or_default();
-    [usage.user_micros, usage.system_micros].map(Duration::from_micros)
+    env.config().process.cpu_time()
 }
 
 /// The size of a request as clients send it: an array of bulk strings.

@@ -189,14 +189,7 @@ fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
     let counted = Counted::of(shard, total);
     let (data, used, peak) = (counted.dataset, counted.used, counted.peak);
     let keys = total.sum(|s| s.keys as u64);
-    let usage = shard
-        .env
-        .config()
-        .process
-        .usage
-        .map(|usage| usage())
-        .unwrap_or_default();
-    let resident = usage.resident_bytes;
+    let resident = shard.env.config().process.resident_bytes();
     let startup = shard.env.config().process.startup_bytes;
     let part = |part: u64, whole: u64| {
         if whole == 0 {

@@ -5,6 +5,7 @@ use crate::base::fitting_maxmemory;
 use crate::exec::commands::memory::{Counted, index_bytes};
 use crate::shard::Shard;
 use kevy_engine::compression::Totals;
+use std::time::Duration;
 
 /// Redis's memory fields that are always 0 in kevy. The rehashing overhead is among them, as kevy's tables grow without a second copy.
 const UNUSED_MEMORY: &str = "allocator_muzzy allocator_rss_bytes rss_overhead_bytes \
@@ -22,10 +23,8 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         peak,
         ..
     } = counted;
-    let startup = shard.env.config().process.startup_bytes;
-    let usage = shard.env.config().process.usage.map(|usage| usage());
-    let usage = usage.unwrap_or_default();
-    let resident = usage.resident_bytes;
+    let process = &shard.env.config().process;
+    let (startup, resident) = (process.startup_bytes, process.resident_bytes());
     let server = &shard.env.settings().server;
     let plain = |bytes: u64| bytes.to_string();
     let scripting = shard.scripts.scripting_report();
@@ -44,8 +43,8 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("allocator_allocated", plain(used)),
         ("allocator_active", plain(resident)),
         ("allocator_resident", plain(resident)),
-        ("total_system_memory", plain(usage.machine_bytes)),
-        ("total_system_memory_human", human(usage.machine_bytes)),
+        ("total_system_memory", plain(process.machine_bytes)),
+        ("total_system_memory_human", human(process.machine_bytes)),
         ("used_memory_lua", plain(lua)),
         ("used_memory_vm_eval", plain(lua)),
         ("used_memory_lua_human", human(lua)),
@@ -151,18 +150,17 @@ fn ratio(one: u64, other: u64) -> String {
 
 /// The figures are the whole process's: there are no child processes, and all shards do the work of Redis's main thread.
 pub(super) fn cpu(shard: &Shard, _: &Total) -> String {
-    let usage = shard.env.config().process.usage.map(|usage| usage());
-    let usage = usage.unwrap_or_default();
-    let seconds = |micros: u64| format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000);
+    let [user, system] = shard.env.config().process.cpu_time();
+    let seconds = |time: Duration| format!("{}.{:06}", time.as_secs(), time.subsec_micros());
     section(
         "CPU",
         &[
-            ("used_cpu_sys", seconds(usage.system_micros)),
-            ("used_cpu_user", seconds(usage.user_micros)),
-            ("used_cpu_sys_children", seconds(0)),
-            ("used_cpu_user_children", seconds(0)),
-            ("used_cpu_sys_main_thread", seconds(usage.system_micros)),
-            ("used_cpu_user_main_thread", seconds(usage.user_micros)),
+            ("used_cpu_sys", seconds(system)),
+            ("used_cpu_user", seconds(user)),
+            ("used_cpu_sys_children", seconds(Duration::ZERO)),
+            ("used_cpu_user_children", seconds(Duration::ZERO)),
+            ("used_cpu_sys_main_thread", seconds(system)),
+            ("used_cpu_user_main_thread", seconds(user)),
         ],
     )
 }
