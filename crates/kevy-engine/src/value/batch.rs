@@ -1,10 +1,12 @@
 //! Splits the commands that rebuild a collection, such as `RPUSH`, into batches of limited size.
 
 use crate::Effects;
-use alloc::vec;
+use alloc::vec::Vec;
 
 /// The most elements of one request.
 const MOST_ELEMENTS: usize = 128;
+/// The room that is reserved at first, so that the request for a small collection takes one allocation.
+const FEW_WORDS: usize = 32;
 /// A request ends once its elements total this many bytes.
 const ENOUGH_BYTES: usize = 64 * 1024;
 
@@ -22,7 +24,8 @@ pub(crate) fn emit_in_batches<'a>(
         }
         return;
     }
-    let mut request = vec![command, key];
+    let mut request = Vec::with_capacity(FEW_WORDS);
+    request.extend([command, key]);
     let mut bytes = 0;
     for element in elements {
         request.push(element);
@@ -41,7 +44,7 @@ pub(crate) fn emit_in_batches<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
+    use alloc::vec;
 
     #[test]
     fn a_long_rpush_is_logged_as_several_commands_of_bounded_element_count_and_size() {

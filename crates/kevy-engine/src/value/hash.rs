@@ -24,6 +24,7 @@ use crate::mover::Mover;
 use crate::segmented::{POSITIONS, draw_to_front};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use either::Either;
 use kevy_proto::rng::Rng;
 use large::Large;
 use packed::Packed;
@@ -72,13 +73,11 @@ impl Hash {
 
     /// All fields: of a small hash in the order of insertion, of a large one in no order.
     pub fn fields(&self, now_ms: i64) -> impl Iterator<Item = Field<'_>> {
-        let (packed, large) = match &self.0 {
-            Form::Packed(packed) => (Some(packed), None),
-            Form::Large(large) => (None, Some(large)),
+        let all = match &self.0 {
+            Form::Packed(packed) => Either::Left(packed.iter()),
+            Form::Large(large) => Either::Right(large.iter()),
         };
-        let small = packed.into_iter().flat_map(Packed::iter);
-        let many = large.into_iter().flat_map(|large| large.iter());
-        small.chain(many).filter(move |field| !field.is_due(now_ms))
+        all.filter(move |field| !field.is_due(now_ms))
     }
 
     /// Adds `field`, or replaces the value and deadline of the field with that name. Returns
@@ -391,8 +390,9 @@ fn emit_fields<'a, I: Iterator<Item = Field<'a>>>(
     effects: &mut Effects,
 ) {
     let mut request: Vec<&[u8]> = Vec::with_capacity(32);
-    let mut bytes = 0;
+    let (mut bytes, mut deadlines) = (0, 0);
     for field in fields() {
+        deadlines += usize::from(field.deadline.is_some());
         if request.is_empty() {
             request.extend([b"HSET", key]);
         }
@@ -408,11 +408,10 @@ fn emit_fields<'a, I: Iterator<Item = Field<'a>>>(
         effects.emit(&request);
     }
     let mut digits = itoa::Buffer::new();
-    for field in fields() {
-        if let Some(deadline) = field.deadline {
-            let at = digits.format(deadline).as_bytes();
-            effects.emit(&[b"HPEXPIREAT", key, at, b"FIELDS", b"1", field.name]);
-        }
+    let expiring = fields().filter_map(|field| Some((field.name, field.deadline?)));
+    for (name, deadline) in expiring.take(deadlines) {
+        let at = digits.format(deadline).as_bytes();
+        effects.emit(&[b"HPEXPIREAT", key, at, b"FIELDS", b"1", name]);
     }
 }
 

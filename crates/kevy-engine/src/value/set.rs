@@ -24,6 +24,7 @@ use crate::raw::CompactBytes;
 use crate::segmented::{POSITIONS, draw_to_front};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use either::Either::{Left, Right};
 use ints::Ints;
 use kevy_proto::rng::Rng;
 use large::Large;
@@ -86,15 +87,11 @@ impl Set {
     /// All members: of a set of integers in ascending order, of a small set in the order of insertion, of a large one in no
     /// order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Member<'_>> {
-        let (ints, strings, large) = match self.view() {
-            View::Ints(ints) => (Some(ints), None, None),
-            View::Strings(strings) => (None, Some(strings), None),
-            View::Large(large) => (None, None, Some(large)),
-        };
-        let numbers = ints.into_iter().flat_map(Ints::iter).map(Member::from);
-        let texts = strings.into_iter().flat_map(Strings::iter);
-        let many = large.into_iter().flat_map(Large::iter);
-        numbers.chain(texts.chain(many).map(Member::from))
+        match self.view() {
+            View::Ints(ints) => Left(ints.iter().map(Member::from)),
+            View::Strings(strings) => Right(Left(strings.iter().map(Member::from))),
+            View::Large(large) => Right(Right(large.iter().map(Member::from))),
+        }
     }
 
     /// Adds a member; says whether it is new.
@@ -193,6 +190,7 @@ impl Set {
         (found.into_iter().map(Member::from).collect(), next)
     }
 
+    #[inline]
     fn view(&self) -> View<'_> {
         match &self.form {
             Form::Large(large) => View::Large(large),

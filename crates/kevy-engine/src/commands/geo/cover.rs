@@ -27,7 +27,7 @@ pub(super) fn score_ranges(region: &Region) -> Vec<Range<f64>> {
 /// of latitude of `center`.
 pub(super) fn ranges_around(center: Point, width: f64, height: f64) -> Vec<Range<f64>> {
     let (width, height) = ((width + MARGIN).min(180.0), height + MARGIN);
-    let mut squares = Vec::new();
+    let mut squares = Vec::with_capacity(MAX_SQUARES as usize);
     for turn in [-360.0, 0.0, 360.0] {
         if let Some(columns) = LONGITUDES.parts_around(center.longitude + turn, width)
             && let Some(rows) = LATITUDES.parts_around(center.latitude, height)

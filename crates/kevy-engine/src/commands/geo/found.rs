@@ -35,7 +35,8 @@ pub(super) fn places_in(
 ) -> Vec<Found<'_>> {
     let mut found = Vec::new();
     let from = |rank| set.range(rank..set.len(), false).peekable();
-    let mut places = from(0);
+    let first = ranges.first().map_or(0.0, |scores| scores.start);
+    let mut places = from(set.position_by_score(|score| score < first));
     for scores in ranges {
         // The ranges ascend, so the set is searched only if places lie between two of them.
         if places

@@ -9,6 +9,7 @@ use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
+use either::Either;
 use kevy_proto::command::{ALL_KEYS, Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
@@ -248,11 +249,11 @@ fn intersection<'k>(sets: &[Option<&'k Set>]) -> impl Iterator<Item = Member<'k>
         present.clear();
     }
     present.sort_by_key(|set| set.len());
-    let smallest = present.first().copied();
-    smallest
-        .into_iter()
-        .flat_map(Set::iter)
-        .filter(move |member| present[1..].iter().all(|set| set.contains(member)))
+    let Some(smallest) = present.first().copied() else {
+        return Either::Left(core::iter::empty());
+    };
+    let is_common = move |member: &Member<'_>| present[1..].iter().all(|set| set.contains(member));
+    Either::Right(smallest.iter().filter(is_common))
 }
 
 /// The members of the first set that no other set has: by looking each up in the others, or by removing those of the

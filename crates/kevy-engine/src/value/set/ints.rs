@@ -61,16 +61,20 @@ impl<'a> Ints<'a> {
 
     /// Binary search: returns the index of `number`, or else the index at which to insert it.
     pub(super) fn find(self, number: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.get(middle) {
-                Some(found) if found == number => return Ok(middle),
-                Some(found) if found < number => low = middle + 1,
-                _ => high = middle,
-            }
+        match self.width {
+            2 => self.search(number, |bytes| i16::from_le_bytes(bytes).into()),
+            4 => self.search(number, |bytes| i32::from_le_bytes(bytes).into()),
+            _ => self.search(number, i64::from_le_bytes),
         }
-        Err(low)
+    }
+
+    fn search<const WIDTH: usize>(
+        self,
+        number: i64,
+        decode: impl Fn([u8; WIDTH]) -> i64,
+    ) -> Result<usize, usize> {
+        let (all, _) = self.data.as_chunks();
+        all.binary_search_by_key(&number, |bytes| decode(*bytes))
     }
 
     /// All integers, ascending.

@@ -66,10 +66,17 @@ impl<'a> Strings<'a> {
     /// Where `string` is.
     pub(super) fn find(self, string: &[u8]) -> Option<Place> {
         // Members often share a prefix, and the last byte tells most of them apart without a call of `memcmp`.
-        self.places().find(|place| {
-            let held = &self.data[place.string.clone()];
-            held.last() == string.last() && held == string
-        })
+        let is_it = |held: &[u8]| held.last() == string.last() && held == string;
+        match self.one_length {
+            Some((length, _)) if length != string.len() => None,
+            Some((length @ 1.., head)) => {
+                let mut all = self.data[head..].chunks_exact(length);
+                let start = head + length * all.position(is_it)?;
+                let string = start..start + length;
+                Some(Place { start, string })
+            }
+            Some(_) | None => (self.places()).find(|place| is_it(&self.data[place.string.clone()])),
+        }
     }
 
     fn places(self) -> impl Iterator<Item = Place> + use<'a> {

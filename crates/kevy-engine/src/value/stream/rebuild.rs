@@ -9,6 +9,7 @@ use super::{Entries, Entry, Group, Pending, Stream, StreamId};
 use crate::Effects;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::mem::replace;
 
 /// Emits the requests that make `stream` under `key`, one per entry, group, consumer and pending entry.
 pub(super) fn emit(stream: &Stream, key: &[u8], effects: &mut Effects) {
@@ -92,14 +93,8 @@ pub(super) fn emit_entries<'a>(
             ends.push(texts.len());
         }
         let id = entry.id.text();
-        let mut request: Vec<&[u8]> = Vec::with_capacity(ends.len() + 3);
-        request.extend([&b"XADD"[..], key, id.as_bytes()]);
-        let mut start = 0;
-        for &end in &ends {
-            request.push(&texts[start..end]);
-            start = end;
-        }
-        effects.emit(&request);
+        let words = (ends.iter()).scan(0, |start, &end| Some(&texts[replace(start, end)..end]));
+        effects.emit_with_tail(&[b"XADD", key, id.as_bytes()], words);
     }
 }
 
