@@ -9,6 +9,8 @@ use memchr::memchr;
 
 /// How many slots there are (Redis Cluster specification).
 pub const SLOTS: u16 = 16384;
+/// Two machine words cover a key of this length.
+const SHORT_KEY_BYTES: usize = 16;
 
 /// The slot of `key`: of its hash tag if it has one, else of all its bytes.
 pub fn slot_of(key: &[u8]) -> u16 {
@@ -57,7 +59,7 @@ fn may_have_tag(key: &[u8]) -> bool {
         zero_at_brace.wrapping_sub(ONES) & !zero_at_brace & (ONES << 7) != 0
     };
     if let (Some(first), Some(last)) = (key.first_chunk::<8>(), key.last_chunk()) {
-        key.len() > 16
+        key.len() > SHORT_KEY_BYTES
             || has_brace(u64::from_le_bytes(*first))
             || has_brace(u64::from_le_bytes(*last))
     } else if let (Some(first), Some(last)) = (key.first_chunk::<4>(), key.last_chunk()) {
@@ -75,11 +77,17 @@ pub fn hash_part(key: &[u8]) -> &[u8] {
     if !may_have_tag(key) {
         return key;
     }
-    let Some(open) = memchr(b'{', key) else {
+    // A call of `memchr` costs as much as a loop over a short key, or over a usual tag.
+    let find = |brace: u8, bytes: &[u8]| bytes.iter().position(|byte| *byte == brace);
+    let open = match key.len() {
+        ..=SHORT_KEY_BYTES => find(b'{', key),
+        _ => memchr(b'{', key),
+    };
+    let Some(open) = open else {
         return key;
     };
     let rest = &key[open + 1..];
-    match memchr(b'}', rest) {
+    match find(b'}', rest) {
         Some(length) if length > 0 => &rest[..length],
         Some(_) | None => key,
     }

@@ -50,7 +50,8 @@ impl Clients {
         host: ShardId,
         cause: Option<ConnectionId>,
     ) {
-        if !stores.effects().is_empty() {
+        let is_observed = |id: &ShardId| stores.latched(*id).is_observed();
+        if stores.held().iter().any(is_observed) {
             let map = env.map();
             self.note_effects(
                 env,

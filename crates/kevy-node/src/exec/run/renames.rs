@@ -236,10 +236,10 @@ impl Shard {
         let source = self.stores.get(map.owner_of_key(from));
         let is_large = needs_staging(source.database(database), command, (from, to))
             && source.exists(KeyRef::new(database, from), now);
-        let destination = self.stores.get(map.owner_of_key(to));
         (is_large
             && (command.kind == Kind::Rename
-                || !destination.exists(KeyRef::new(to_database, to), now))
+                || !(self.stores.get(map.owner_of_key(to)))
+                    .exists(KeyRef::new(to_database, to), now))
             && self.admit_keys(command, args).is_ok())
         .then(|| Rename {
             command,
