@@ -58,6 +58,9 @@ impl DoubleBuffer {
         )]
         if number < EXACT_INTEGERS_BELOW && number == (number as u64) as f64 {
             self.put(itoa::Buffer::new().format(number as u64).as_bytes());
+        } else if (1e-4..EXACT_INTEGERS_BELOW).contains(&number) {
+            // Ryu writes these fractions without an exponent too, so its text needs no change.
+            self.put(ryu::Buffer::new().format_finite(number).as_bytes());
         } else {
             self.put_decimal(&Decimal::shortest(number));
         }
@@ -179,6 +182,8 @@ mod tests {
             (1e17, "1e+17"),
             (1.234_567_890_123_456_8e17, "1.2345678901234568e+17"),
             (1e-4, "0.0001"),
+            (9.9e-5, "9.9e-05"),
+            (4_503_599_627_370_495.5, "4503599627370495.5"),
             (1.25e-3, "0.00125"),
             (1e-5, "1e-05"),
             (1.5e-7, "1.5e-07"),
@@ -202,6 +207,14 @@ mod tests {
             let mut buffer = DoubleBuffer::new();
             let back: f64 = buffer.format(number).parse().unwrap();
             prop_assert!(back.to_bits() == bits || number.is_nan() && back.is_nan());
+        }
+
+        #[test]
+        fn every_magnitude_gets_the_text_of_the_general_notation(fraction in 1.0..10.0_f64, exponent in -8..20) {
+            let number = fraction * 10.0_f64.powi(exponent);
+            let (mut buffer, mut general) = (DoubleBuffer::new(), DoubleBuffer::new());
+            general.put_decimal(&Decimal::shortest(number));
+            prop_assert_eq!(buffer.format(number).as_bytes(), &general.bytes[..general.length]);
         }
 
         #[test]
