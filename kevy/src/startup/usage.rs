@@ -3,9 +3,9 @@
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::os::unix::fs::FileExt;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The user and the system CPU time; zeros if they cannot be read.
@@ -24,9 +24,12 @@ pub(crate) fn machine_bytes() -> u64 {
 /// Resident memory, in bytes; zero if it cannot be read. The process must not fork after the first call.
 pub(crate) fn resident_bytes() -> u64 {
     // The file stays open, because opening it takes several times as long as reading it.
-    static STATM: LazyLock<io::Result<File>> = LazyLock::new(|| File::open("/proc/self/statm"));
+    static STATM: OnceLock<File> = OnceLock::new();
+    // An attempt can fail for lack of descriptors, so each call tries again.
+    let open = || File::open("/proc/self/statm").ok();
+    let file = (STATM.get()).or_else(|| open().map(|file| STATM.get_or_init(|| file)));
     let mut text = [0; 256];
-    let length = (STATM.as_ref().ok()).and_then(|file| file.read_at(&mut text, 0).ok());
+    let length = file.and_then(|file| file.read_at(&mut text, 0).ok());
     field(&String::from_utf8_lossy(&text[..length.unwrap_or(0)]), 1)
         * rustix::param::page_size() as u64
 }
