@@ -54,7 +54,7 @@ impl Settings {
     }
 
     /// The port of [`Settings::replication_port_base`] without saturation, for range checks.
-    pub(super) fn replication_ports_from(&self) -> u32 {
+    pub fn replication_ports_from(&self) -> u32 {
         match self.replication.listen_port_base {
             0 => u32::from(self.server.port) + u32::from(OFFSET_FROM_PORT),
             base => base.into(),

@@ -149,7 +149,7 @@ fn bind_cluster(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(
 
 /// Binds one replication port per shard. Shard 0 accepts on all of them, and replicas use the first.
 fn bind_replication(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(), StartError> {
-    let first = u32::from(settings.replication_port_base());
+    let first = settings.replication_ports_from();
     let last = first + by_shard.len() as u32 - 1;
     if last > u32::from(u16::MAX) {
         return Err(StartError::ReplicationPorts { first, last });
