@@ -106,7 +106,7 @@ impl Survey {
                 monotonic: env.clock(),
                 ..env.now()
             },
-            start_cpu: cpu_time(env),
+            start_cpu: env.config().process.cpu_time(),
             end: OnceLock::new(),
             counts: (0..env.shards()).map(|_| CachePadded::default()).collect(),
         }
@@ -116,19 +116,24 @@ impl Survey {
     pub(crate) fn is_running(&self, env: &Env) -> bool {
         let deadline = self.options.duration.map(|of| self.start.monotonic + of);
         if let Some(deadline) = deadline.filter(|deadline| env.clock() >= *deadline) {
-            self.end.get_or_init(|| (deadline, cpu_time(env)));
+            self.end
+                .get_or_init(|| (deadline, env.config().process.cpu_time()));
         }
         self.end.get().is_none()
     }
 
     /// Ends the survey, and returns whether it was running.
     pub(crate) fn stop(&self, env: &Env) -> bool {
-        self.is_running(env) && self.end.set((env.clock(), cpu_time(env))).is_ok()
+        self.is_running(env)
+            && self
+                .end
+                .set((env.clock(), env.config().process.cpu_time()))
+                .is_ok()
     }
 
     /// For how long the survey has run, and the user and the system time of the process meanwhile.
     pub(crate) fn elapsed(&self, env: &Env) -> (Duration, CpuTime) {
-        let now = || (env.clock(), cpu_time(env));
+        let now = || (env.clock(), env.config().process.cpu_time());
         let (end, cpu) = self.end.get().copied().unwrap_or_else(now);
         let used = [0, 1].map(|at| cpu[at].saturating_sub(self.start_cpu[at]));
         (end.saturating_since(self.start.monotonic), used)
@@ -183,10 +188,6 @@ impl Survey {
         }
         counts.totals.overhead += env.clock().saturating_since(began);
     }
-}
-
-fn cpu_time(env: &Env) -> CpuTime {
-    env.config().process.cpu_time()
 }
 
 /// The size of a request as clients send it: an array of bulk strings.
