@@ -1,9 +1,12 @@
 //! What was there before, what is written afterwards, and what passes by itself: all of it is on the replica.
 
+use kevy_tests::connection::Connection;
 use kevy_tests::contents::{self, fill, run};
-use kevy_tests::process::poll;
+use kevy_tests::process::{Process, poll};
 use kevy_tests::replicas::{Node, await_same, await_same_size};
 use kevy_tests::reply::Reply;
+use kevy_tests::server::bare_kevy;
+use std::net::TcpListener;
 
 const SHARDS: [u16; 3] = [1, 2, 4];
 
@@ -219,5 +222,30 @@ fn a_replica_has_every_database() {
             run(&mut reader, &format!("SELECT {database}"));
             assert_eq!(reader.ask(&["EXISTS", key]), Reply::Integer(1), "{key}");
         }
+    }
+}
+
+/// The default replication ports lie 10,000 above the port of the clients.
+#[test]
+fn a_replica_on_a_high_port_follows_without_replication_ports() {
+    let primary = Node::primary(1, "");
+    primary.connect().run("SET key value");
+    let upstream = format!("127.0.0.1 {}", primary.port());
+    // These ports lie above the ephemeral ones.
+    let mut free = (62_000..63_000).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    for (threads, port) in ["1", "2"].into_iter().zip(&mut free) {
+        let directory = tempfile::TempDir::new().unwrap();
+        let mut command = bare_kevy();
+        command
+            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
+            .args(["--threads", threads, "--replicaof", &upstream, "--dir"])
+            .arg(directory.path());
+        let replica = Process::spawn("replica", command, directory.path());
+        let has_key = || {
+            let reply = Connection::connect(port).ok()?.try_ask(&["GET", "key"]);
+            (reply.ok()? == Reply::bulk("value")).then_some(())
+        };
+        assert!(poll(has_key).is_some(), "{}", replica.words());
+        assert!(replica.words().contains("only at the port of its clients"));
     }
 }
