@@ -121,3 +121,11 @@ fn a_rollout_goes_on_when_an_edit_leaves_a_winner_without_its_majority() {
 fn the_target_of_a_move_keeps_the_only_copy_when_the_source_returns_empty() {
     pinned(&scopes(1_870_109_348), "unwanted_copy_outlasts_its_writer");
 }
+
+#[test]
+fn a_replica_of_a_member_whose_scope_is_still_loading_is_not_up_to_date() {
+    pinned(
+        &cluster(2_070_109_126),
+        "replica_awaits_a_scope_that_was_never_current",
+    );
+}

@@ -6,6 +6,7 @@ use kevy_elect::group::{Duty, Obstacle};
 use kevy_elect::scope::{ScopeRole, ScopeView};
 use kevy_proto::domain::RoleName;
 use kevy_proto::election::NodeId;
+use kevy_proto::time::Instant;
 
 impl Scope {
     /// How this member answers commands on the scope. `before` is the role that was last published to the shards.
@@ -200,6 +201,28 @@ impl Scope {
         })
     }
 
+    /// Whether the scope's configured writer is not a member, and no other has ever written it.
+    fn has_never_had_a_writer(&self, cx: &Context) -> bool {
+        cx.domain(self.index).in_sync().is_none()
+            && !cx.is_unscoped(self.index)
+            && cx.peers().index_of(&cx.row(self.index).writer).is_none()
+    }
+
+    /// The latest time, up to `now`, of which this member is known to have every acknowledged write of the scope. A scope of which it
+    /// keeps no copy sets no limit.
+    pub(super) fn current_at(&self, cx: &Context, now: Instant) -> Option<Instant> {
+        let domain = cx.domain(self.index);
+        if self.term.is_some() || matches!(domain.duty(), Duty::Ready | Duty::Open) {
+            domain.lease().end().map(|end| end.min(now))
+        } else if self.has_never_had_a_writer(cx) || !domain.local().preferences.follows {
+            Some(now)
+        } else if self.follower.is_loading() {
+            None
+        } else {
+            self.follower.current_at()
+        }
+    }
+
     fn is_readable(&self, cx: &Context) -> bool {
         let (domain, copy) = (cx.domain(self.index), cx.copy(self.index));
         if self.term.is_some() {
@@ -208,11 +231,8 @@ impl Scope {
             let age = (domain.lease().end()).map(|end| cx.now.saturating_since(end));
             return (cx.policy.max_staleness).is_none_or(|most| age.is_some_and(|age| age <= most));
         }
-        if domain.in_sync().is_none()
-            && !cx.is_unscoped(self.index)
-            && cx.peers().index_of(&cx.row(self.index).writer).is_none()
-        {
-            // The scope has never had a writer, so it is empty unless some member has keys from before it was configured.
+        if self.has_never_had_a_writer(cx) {
+            // The scope is empty unless some member has keys from before it was configured.
             let is_empty = |index| {
                 cx.status(self.index, index)
                     .is_some_and(|status| status.copies == domain.local().copies)

@@ -31,6 +31,7 @@ fn source_config(env: &Env) -> SourceConfig {
         port: Some(env.settings().server.port),
         backlog_bytes: tail_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
+        holds_echoes: env.has_scopes(),
         ignores_epochs: env.ignores_epochs(),
         counts_readers: env.counts_readers(),
         ..SourceConfig::default()

@@ -37,6 +37,16 @@ impl Replication {
         }
     }
 
+    /// When the oldest request for an echo arrived that waits for this member's scopes to catch up.
+    pub(crate) fn oldest_held_echo(&self) -> Option<Instant> {
+        self.source.oldest_held_echo()
+    }
+
+    /// Lets replicas know that the stream has all that the writers of all scopes had at `current_at`.
+    pub(crate) fn release_echoes(&mut self, current_at: Instant) {
+        self.source.release_echoes(current_at);
+    }
+
     /// The highest offset that a replica with a whole copy has acknowledged. One that has disconnected counts only with `counts_gone`.
     pub(crate) fn best_acknowledged(&self, env: &Env, counts_gone: bool) -> Option<u64> {
         let replicas = self.source.replicas(env.now().monotonic);

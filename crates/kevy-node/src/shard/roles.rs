@@ -11,6 +11,7 @@ use crate::replication::messages::{NodeMessage, ShardMessage};
 use crate::replication::{Context, ELECTED, LOADING, Replication, RoleRequest, SharedStreams};
 use crate::scopes::Scoping;
 use crate::scopes::messages::ScopeMessage;
+use kevy_elect::mark;
 use kevy_member::group::Recovered;
 use kevy_proto::domain::Contents;
 use kevy_proto::ids::ShardId;
@@ -150,6 +151,7 @@ impl Shard {
         self.drive_full_syncs();
         self.with_replication_unlocked(Replication::take_source_events);
         self.drive_scopes();
+        self.release_echoes();
         self.note_replicated();
         self.with_replication_unlocked(|replication, env, _| replication.finish_waits(env));
         if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
@@ -175,6 +177,23 @@ impl Shard {
         self.review_waits();
         self.handle_local();
         self.with_replication_unlocked(|replication, env, _| replication.announce_links(env));
+    }
+
+    /// A replica of a member with scopes is only as up to date as the member's own copies, so its requests for echoes wait for those.
+    fn release_echoes(&mut self) {
+        let Some((control, replication)) = self.control().zip(self.replication.as_ref()) else {
+            return;
+        };
+        let Some(asked_at) = replication.oldest_held_echo() else {
+            return;
+        };
+        let current_at = control.state().current_at(self.env.now().monotonic);
+        mark!(replica_awaits_a_scope_that_was_never_current if current_at.is_none());
+        if let Some(current_at) = current_at.filter(|at| asked_at <= *at) {
+            // What the member has applied may still wait in the stores.
+            self.log_all();
+            self.with_replication(|replication, _| replication.release_echoes(current_at));
+        }
     }
 
     fn relay_publications(&mut self) {

@@ -59,7 +59,7 @@ impl Source {
         };
         open.input.extend_from_slice(bytes);
         loop {
-            let request = match self.next_request(link) {
+            let request = match self.next_request(link, now) {
                 Ok(Some(request)) => request,
                 Ok(None) => return,
                 Err(text) => return self.refuse(link, &text, CloseReason::Protocol),
@@ -74,7 +74,7 @@ impl Source {
         }
     }
 
-    fn next_request(&mut self, link: LinkId) -> Result<Option<PeerRequest>, String> {
+    fn next_request(&mut self, link: LinkId, now: Instant) -> Result<Option<PeerRequest>, String> {
         let Some(open) = self.links.get_mut(&link) else {
             return Ok(None);
         };
@@ -93,9 +93,11 @@ impl Source {
                 let request = PeerRequest::parse(args);
                 if let Ok(PeerRequest::Replicate(_)) = request {
                     open.capabilities = Capabilities::of_handshake(args);
-                    open.echo_due = open.capabilities.echoes.then_some(0);
+                    if open.capabilities.echoes {
+                        open.echoes.begin(self.config.holds_echoes, now);
+                    }
                 } else if let Some(token) = Echo::token_of(args) {
-                    open.echo_due = Some(token);
+                    open.echoes.request(token, self.config.holds_echoes, now);
                 }
                 open.members_due |= self.members.is_some() && Members::are_asked_by(args);
                 open.input.advance(consumed);

@@ -1,5 +1,6 @@
 //! One connection of a replica.
 
+use super::echoes::Echoes;
 use super::publications::Unsent;
 use super::slot::SlotKey;
 use super::{HANDSHAKE_TIMEOUT, HEARTBEAT, SourceConfig};
@@ -125,8 +126,7 @@ pub(super) struct Link {
     pub(super) publications: Unsent,
     /// The member list must be sent. A flag, so that updates do not pile up.
     pub(super) members_due: bool,
-    /// The token of the replica's latest request for an echo, until it is answered.
-    pub(super) echo_due: Option<u64>,
+    pub(super) echoes: Echoes,
     /// The replica was last told that replies wait for its syncs.
     pub(super) is_asked_to_sync: bool,
 }
@@ -156,7 +156,7 @@ impl Link {
             capabilities: Capabilities::default(),
             publications: Unsent::default(),
             members_due: false,
-            echo_due: None,
+            echoes: Echoes::default(),
             is_asked_to_sync: false,
         }
     }

@@ -11,6 +11,7 @@
 //! Only the bytes that are being sent are copied for a replica, so a stalled replica costs no further memory. Once the
 //! backlog has dropped its next entry, it gets a full sync.
 
+mod echoes;
 mod handshake;
 mod link;
 mod logged;
@@ -58,6 +59,8 @@ pub struct SourceConfig {
     pub link_timeout: Duration,
     /// The maximum number of replicas, including disconnected ones that are still remembered.
     pub max_replicas: usize,
+    /// The stream also carries the writes of other nodes, so echoes wait for [`Source::release_echoes`].
+    pub holds_echoes: bool,
     /// An injected bug (feature `mutations`): handshakes compare only offsets.
     pub ignores_epochs: bool,
     /// Injected bug, for the simulator: a program that only reads the stream counts as a member.
@@ -72,6 +75,7 @@ impl Default for SourceConfig {
             reconnect_window: Duration::from_mins(1),
             link_timeout: Duration::from_mins(1),
             max_replicas: 64,
+            holds_echoes: false,
             ignores_epochs: false,
             counts_readers: false,
         }

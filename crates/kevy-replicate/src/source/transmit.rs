@@ -6,7 +6,7 @@ use super::{Role, Source};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{needs_other_keys, without_labels};
 use kevy_proto::replication::{
-    Answer, Echo, LINE_END, push_entry, push_entry_header, push_ping, push_sync,
+    Answer, LINE_END, push_entry, push_entry_header, push_ping, push_sync,
 };
 
 /// The most bytes that small entries are gathered into.
@@ -46,7 +46,7 @@ impl Source {
                     LinkState::Loading { .. } => link.is_heartbeat_due,
                     LinkState::Live => {
                         link.is_heartbeat_due
-                            || link.echo_due.is_some()
+                            || link.echoes.is_due()
                             || link.is_asked_to_sync != self.awaits_syncs_of(link)
                             || (link.next <= self.sendable_to(link) && !self.awaits_log(link))
                             || link.publications.is_due(link.next)
@@ -107,11 +107,9 @@ impl Source {
         if unannounced {
             link.state = LinkState::Waiting { announced: true };
         } else if matches!(link.state, LinkState::Live)
-            && let Some(token) = link.echo_due.take()
+            && let Some(echo) = link.echoes.take_due(last)
         {
-            let mut out = BytesMut::new();
-            Echo { token, last }.encode(&mut out);
-            link.queue(out.freeze());
+            link.queue(echo.freeze());
         } else if matches!(link.state, LinkState::Live) && link.is_asked_to_sync != awaits_syncs {
             link.is_asked_to_sync = awaits_syncs;
             let mut out = BytesMut::new();

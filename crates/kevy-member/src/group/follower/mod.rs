@@ -30,7 +30,6 @@ pub(super) struct Follower {
     install: Option<Install>,
     /// The upstream that was tried last, and when it may be tried again.
     backoff: Option<(Upstream, Backoff, Instant)>,
-    /// When this member last had all of the writer's log entries.
     current_at: Option<Instant>,
     mark: Option<(Position, Instant)>,
     /// Why the last replication connection failed. A reason that repeats is logged once.
@@ -124,6 +123,11 @@ impl Follower {
         self.current_at.is_some()
     }
 
+    /// When this member last had all of the writer's log entries.
+    pub(super) fn current_at(&self) -> Option<Instant> {
+        self.current_at
+    }
+
     /// Whether the local copy of the scope lags behind its writer by more than `replica_max_staleness_ms`.
     pub(super) fn is_stale(&self, cx: &Context) -> bool {
         cx.policy
@@ -154,9 +158,7 @@ impl Follower {
         {
             self.session = Some(Session::connect(cx, self.scope, upstream));
         }
-        if cx.policy.max_staleness.is_some() || !self.has_been_current() {
-            self.note_staleness(cx);
-        }
+        self.note_staleness(cx);
     }
 
     /// Updates `current_at` by comparing the local position with the positions in the writer's heartbeats.

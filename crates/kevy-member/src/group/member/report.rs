@@ -77,6 +77,12 @@ impl Member {
         Some((cx.peers().id(index), Term(cx.domain(scope).term())))
     }
 
+    /// The latest time, up to `now`, of which this member is known to have every acknowledged write to the keys that it keeps.
+    pub fn current_at(&self, now: Instant) -> Option<Instant> {
+        let times = self.scopes.iter().map(|it| it.current_at(&self.cx, now));
+        times.min().flatten()
+    }
+
     /// The phase of this member's running `FAILOVER`, which moves the keys outside any scope.
     pub fn failover_phase(&self) -> Option<MovePhase> {
         Some(self.unscoped().handover.as_ref()?.status(self.cx.now).phase)
