@@ -99,7 +99,17 @@ impl Domain {
     /// Whether an election winner may fetch the data of the member at `index`. An untrusted member may run on another group's data
     /// directory. Groups with scopes detect that by their stored in-sync sets, and the others rely on [`super::Local::related`].
     pub(super) fn is_usable(&self, peers: &Peers, index: usize, status: &Status) -> bool {
-        status.ballot.is_trusted || peers.has_in_sync_sets() || self.local.related.contains(&index)
+        if peers.has_in_sync_sets() {
+            return true;
+        }
+        // The member that has gathered the keys of all scopes is the only voter. Its position does not show the scopes' last term, so a
+        // disk image from before them can look newer.
+        let term = status.copies.outer().position.unwrap_or_default().term;
+        if peers.quorum().members() == 1 && term < self.local.written_in {
+            mark!(gathered_keys_outrank_an_old_image if term > 0 && status.ballot.is_trusted);
+            return false;
+        }
+        status.ballot.is_trusted || self.local.related.contains(&index)
     }
 
     /// Why an election winner could not start writing, judging by the last heartbeats of the live members.

@@ -5,6 +5,7 @@ use kevy_elect::Event;
 use kevy_elect::group::{Config, Domain, Duty, Fetch, Group, Obstacle};
 use kevy_elect::{Mutation, Timing};
 use kevy_proto::domain::{Copy, Placement, Position, Regions, Stem};
+use kevy_proto::lease::Quorum;
 use kevy_proto::time::Instant;
 
 const ONE: &[&str] = &[""];
@@ -225,6 +226,35 @@ fn a_term_that_only_the_voter_knows_from_the_other_mode_is_not_used_again() {
     members.run(&[0, 1]);
     assert!(members.writes(0));
     assert_eq!(members.domain(0).term(), used + 1);
+}
+
+#[test]
+fn the_member_that_has_gathered_all_scopes_fetches_only_data_of_later_epochs() {
+    for (epoch, fetches) in [(5, Vec::new()), (9, vec![(0, "".into(), 2)])] {
+        let mut members = Members::formed(ONE, Mutation::None);
+        for own in 0..3 {
+            let config = Config {
+                stream_port: Some(1),
+                ..config(own, ONE, Mutation::None)
+            };
+            let ballot = members.groups[own].domains()[0].durable().cloned();
+            let mut group = Group::new(config, ballot.as_slice(), 0, members.now);
+            group.set_quorum(Quorum::new(own, [Some(0)].into_iter()));
+            let position = Some(Position {
+                term: if own == 2 { epoch } else { 0 },
+                offset: 7,
+                branch: 1,
+            });
+            let local = group.domain_mut(0).0.local_mut();
+            local.copies = local.copies.map(|copy| Copy { position, ..*copy });
+            local.written_in = if own == 0 { 8 } else { 0 };
+            members.groups[own] = group;
+        }
+        members.opens = false;
+        members.run(ALL);
+        assert_eq!(members.domain(0).duty(), Duty::Ready);
+        assert_eq!(members.fetches, fetches);
+    }
 }
 
 #[test]
