@@ -1,7 +1,7 @@
 //! A blocking connection to a server, for `kevy analyze`, `kevy compare` and `kevy undo`. Requests are pipelined, and replies are
 //! read one at a time.
 
-use crate::endpoint::{Connection, Endpoint, unexpected};
+use crate::endpoint::{Connection, Endpoint, Refusal};
 use crate::info::Info;
 use bytes::{Buf, Bytes, BytesMut};
 use kevy_proto::resp::{Reply, ReplyDecoder, encode_request};
@@ -188,7 +188,7 @@ impl Server {
 
     pub(crate) fn success(&self, request: impl fmt::Display, reply: Reply) -> io::Result<Reply> {
         if let Reply::Error(text) = &reply {
-            return Err(self.fault(format!("{request}: {}", unexpected(text))));
+            return Err(Refusal::error(format!("{self}: {request}: "), text));
         }
         Ok(reply)
     }

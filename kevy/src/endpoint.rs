@@ -121,9 +121,66 @@ pub(crate) fn read_line(server: &mut BufReader<impl Connection>) -> io::Result<V
     Ok(line.trim_ascii().to_vec())
 }
 
+/// An error reply of a server, or another reply that was not expected.
+#[derive(Debug, thiserror::Error)]
+#[error("{context}the server replied: {text}")]
+pub(crate) struct Refusal {
+    context: String,
+    text: String,
+}
+
+impl Refusal {
+    /// `context` precedes the message, and says which server and which request it is about.
+    pub(crate) fn error(context: String, line: &[u8]) -> io::Error {
+        let text = String::from_utf8_lossy(line.strip_prefix(b"-").unwrap_or(line));
+        let text = text.replace(char::is_control, "?");
+        io::Error::other(Self { context, text })
+    }
+
+    /// The code of the reply that has caused `error`, such as `OOM`. A refused `EXEC` has the code of its reason.
+    pub(crate) fn code_of<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
+        let Self { text, .. } = error
+            .downcast_ref::<io::Error>()?
+            .get_ref()?
+            .downcast_ref()?;
+        let reason = text
+            .strip_prefix("EXECABORT ")
+            .and_then(|rest| rest.split_once(": "));
+        reason
+            .map_or(&**text, |(_, reason)| reason)
+            .split(' ')
+            .next()
+    }
+}
+
 /// Converts an unexpected reply line into an error.
 pub(crate) fn unexpected(line: &[u8]) -> io::Error {
-    let text = String::from_utf8_lossy(line.strip_prefix(b"-").unwrap_or(line));
-    let text = text.replace(char::is_control, "?");
-    io::Error::other(format!("the server replied: {text}"))
+    Refusal::error(String::new(), line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_told_by_its_code_and_not_by_the_words_after_it() {
+        for (line, code) in [
+            ("-OOM command not allowed", "OOM"),
+            ("-LOADING the server replied: OOM", "LOADING"),
+            (
+                "EXECABORT Transaction discarded because of: OOM command not allowed",
+                "OOM",
+            ),
+            (
+                "EXECABORT Transaction discarded because of previous errors.",
+                "EXECABORT",
+            ),
+        ] {
+            assert_eq!(Refusal::code_of(&unexpected(line.as_bytes())), Some(code));
+        }
+        assert_eq!(
+            Refusal::code_of(&io::Error::other("the server replied: OOM")),
+            None
+        );
+    }
 }

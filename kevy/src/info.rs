@@ -56,6 +56,16 @@ impl Info {
         })
     }
 
+    /// The rows of `INFO clientstats`, by the names of their applications.
+    pub(crate) fn applications(&self) -> BTreeMap<String, Self> {
+        let name = |row: &Self| {
+            Some((row.text("name")?.replace("%2C", ",").replace("%3D", "=")).replace("%25", "%"))
+        };
+        let rows = self.named_rows("clientstat");
+        rows.filter_map(|(_, row)| Some((name(&row)?, row)))
+            .collect()
+    }
+
     /// The fields `<prefix><number>`, by their numbers.
     pub(crate) fn rows(&self, prefix: &str) -> BTreeMap<u32, Self> {
         let rows = self.named_rows(prefix);

@@ -11,6 +11,7 @@ mod aside;
 mod backlog;
 mod block;
 mod checkpoint;
+pub mod clients;
 pub mod commit_groups;
 pub mod compressed;
 mod counting;

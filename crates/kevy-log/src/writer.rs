@@ -267,6 +267,11 @@ impl LogWriter {
         self.segment_start
     }
 
+    /// The position at which the segment of the next entry begins.
+    pub(crate) fn open_segment_start(&self) -> u64 {
+        self.roll_at.unwrap_or(self.segment_start)
+    }
+
     /// Ends the segment after all appended entries. Returns where the next one begins.
     pub(crate) fn roll(&mut self) -> u64 {
         self.seal();

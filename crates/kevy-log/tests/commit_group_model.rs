@@ -15,6 +15,9 @@ mod lanes;
 )]
 #[path = "../src/commit_groups/records.rs"]
 mod records;
+#[expect(unreachable_pub, reason = "the model uses a part of the file")]
+#[path = "../src/commit_groups/senders.rs"]
+mod senders;
 
 mod sync {
     pub(super) use loom::sync::atomic::{AtomicBool, AtomicU64};
@@ -26,6 +29,7 @@ mod sync {
     }
 }
 
+use kevy_log::clients::{Client, ClientTable, Streams};
 use kevy_proto::resp::RequestBuffer;
 use lanes::{Closed, Lanes};
 use loom::thread::spawn;

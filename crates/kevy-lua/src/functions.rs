@@ -108,6 +108,11 @@ impl Libraries {
         self.owners.len()
     }
 
+    /// The names of all functions, in lower case.
+    pub fn function_names(&self) -> impl Iterator<Item = &str> {
+        self.owners.keys().map(String::as_str)
+    }
+
     /// The estimated memory of all libraries, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.bytes

@@ -109,11 +109,15 @@ pub fn check(data: &[u8]) {
             _ = tail.read_snapshot(disk, &mut |_| Ok(())).await;
             let mut visit = |step: Step<'_>| {
                 if let Step::Entry(entry) = step {
-                    entry.for_each_change(|_, _| {});
+                    let label = entry.changes().label();
+                    label.into_iter().for_each(|it| _ = it.clients().count());
                 }
                 true
             };
             _ = tail.read(disk, head, &mut visit).await;
+        }
+        if let Ok(tail) = Tail::find(disk, head, |_, _| true).await {
+            _ = tail.skip(disk, head, |time, _| time % 2 == 0).await;
         }
         _ = Track::resume(disk).await;
     });

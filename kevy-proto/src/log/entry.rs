@@ -3,6 +3,7 @@
 mod notes;
 mod request_list;
 mod requests;
+pub mod units;
 
 pub use notes::{Item, push_note};
 pub use request_list::RequestList;

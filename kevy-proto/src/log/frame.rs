@@ -128,6 +128,13 @@ pub fn decode_frame(bytes: &[u8], position: u64) -> Result<Frame<'_>, FrameFault
     })
 }
 
+/// The time of the frame at `position`, if `bytes` begin with its header. The checksum is not verified.
+#[inline]
+pub fn time_of_frame(bytes: &[u8], position: u64) -> Option<u64> {
+    let header = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
+    (u64_at(header, 8) == position && u32_at(header, 4) > 0).then(|| u64_at(header, 24))
+}
+
 /// Classifies an invalid frame at `position` as a torn tail or as corruption. `bytes` is the rest of the segment from that position.
 ///
 /// A crash may leave any mixture of old and new bytes in the unsynced range, including intact frames after torn ones. Corruption is proven

@@ -41,10 +41,10 @@ pub use entry::{
     push_piece, push_piece_head, push_position, push_reached, push_request, push_selected_effects,
     push_skipped, push_snapshot_begin, push_snapshot_end,
 };
-pub use entry::{Item, push_note};
+pub use entry::{Item, push_note, units};
 pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameCheck, FrameFault, Verdict, decode_frame, encode_frame,
-    encode_frame_of, is_preallocated, judge_fault,
+    encode_frame_of, is_preallocated, judge_fault, time_of_frame,
 };
 pub use label::{CAUSE_LABELS, LOAD_LABELS};
 pub use label::{LABEL, is_label, without_labels};

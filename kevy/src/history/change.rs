@@ -1,55 +1,46 @@
-//! Selects and prints logged effects, for `kevy log` and `kevy undo`.
+//! Reads and prints logged effects, for `kevy log` and `kevy undo`.
 
 use super::time::show;
-use kevy_engine::glob;
-use kevy_log::changes_libraries;
-use kevy_log::history::{Cause, Logged};
-use kevy_proto::log::{Scoped, changes_indexes, derived_request, key_of_effect, split_effect};
+use bytes::BytesMut;
+use kevy_log::clients::RecentClients;
+use kevy_log::history::{Cause, Changes};
+use kevy_proto::log::units::ClientDetails;
+use kevy_proto::log::{Scoped, derived_request, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
 use serde_json::{Value, json};
-use std::ffi::OsString;
 use std::fmt::{self, Write};
 
-/// The flags that select effects.
-#[derive(Debug, clap::Args)]
-pub(super) struct Filter {
-    /// Only changes of keys that match one of these patterns, as for KEYS, and those of whole databases
-    #[arg(long = "match", value_name = "PATTERN")]
-    patterns: Vec<OsString>,
-    /// Only these commands, as they are logged: DEL stands for every removal of a key, and SET for most changes of a string. 'expired' and 'evicted' stand for what the server has removed by itself
-    #[arg(long = "command", value_name = "NAME", value_delimiter = ',')]
-    commands: Vec<String>,
+/// How many clients a reader remembers at least. The log repeats the details of one that writes again after a while.
+const REMEMBERED_CLIENTS: usize = 128 * 1024;
+/// The commands that move a key, and those that move an element.
+const KEY_MOVES: [&str; 3] = ["rename", "renamenx", "move"];
+const ELEMENT_MOVES: [&str; 5] = ["lmove", "blmove", "rpoplpush", "brpoplpush", "smove"];
+
+/// A key with its database.
+pub(super) type Place<'a> = (u32, &'a [u8]);
+
+pub(super) fn database(word: &[u8]) -> Option<u32> {
+    str::from_utf8(word).ok()?.parse().ok()
 }
 
-impl Filter {
-    pub(super) fn has_patterns(&self) -> bool {
-        !self.patterns.is_empty()
-    }
-
-    pub(super) fn matches(&self, key: &[u8]) -> bool {
-        let matches = |pattern: &OsString| glob::matches(pattern.as_encoded_bytes(), key);
-        !self.has_patterns() || self.patterns.iter().any(matches)
-    }
-
-    /// Whether `--command` has this name.
-    pub(super) fn names(&self, name: &[u8]) -> bool {
-        (self.commands.iter()).any(|command| command.as_bytes().eq_ignore_ascii_case(name))
-    }
-
-    pub(super) fn selects(&self, effect: Args<'_>, cause: Cause) -> bool {
-        let request = request_of(effect);
-        let name = request.at(0);
-        let has_key = match key_of_effect(effect) {
-            Some(key) => self.matches(key) || (name == b"RENAME" && self.matches(request.at(2))),
-            None => {
-                !(self.has_patterns() && (changes_libraries(effect) || changes_indexes(effect)))
-            }
-        };
-        let names_cause = cause
-            .name()
-            .is_some_and(|cause| self.names(cause.as_bytes()));
-        has_key && (self.commands.is_empty() || self.names(name) || names_cause)
-    }
+/// The key that an effect writes, and the key that it removes to do so. `None` if it names no key.
+pub(super) fn keys_of(effect: Args<'_>) -> Option<(Place<'_>, Option<Place<'_>>)> {
+    let (own, key, request) = (
+        split_effect(effect).0,
+        key_of_effect(effect)?,
+        request_of(effect),
+    );
+    Some(match request.at(0) {
+        b"RENAME" => ((own, request.at(2)), Some((own, key))),
+        b"MOVE" => ((database(request.at(2))?, key), Some((own, key))),
+        // A derived effect has the request as the client spelled it.
+        name if name.eq_ignore_ascii_case(b"COPY") => {
+            let option = (3..request.len()).rfind(|at| request.at(*at).eq_ignore_ascii_case(b"DB"));
+            let other = option.and_then(|at| database(request.at(at + 1)));
+            ((other.unwrap_or(own), key), None)
+        }
+        _ => ((own, key), None),
+    })
 }
 
 /// The command of an effect, without its database, `SCOPED` or `DERIVE`.
@@ -63,24 +54,94 @@ pub(super) fn request_of(effect: Args<'_>) -> Args<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct Change<'a> {
     pub(super) time: u64,
-    /// The position, after the name of its track in a backup.
+    /// The position of its unit, after the name of its track in a backup.
     pub(super) position: (&'a str, u64),
     pub(super) effect: Args<'a>,
     pub(super) cause: Cause,
+    /// It is `None` if the server has made the change by itself, or if the log does not say who has.
+    pub(super) sent: Option<Sent<'a>>,
+}
+
+/// The command that has caused an effect.
+#[derive(Clone, Copy)]
+pub(super) struct Sent<'a> {
+    pub(super) command: &'a str,
+    pub(super) is_transaction: bool,
+    /// It is `None` if the details were logged before the place where reading began.
+    pub(super) client: Option<ClientDetails<'a>>,
+}
+
+/// The details of the clients that a log has named so far.
+pub(super) struct Clients(RecentClients<BytesMut>);
+
+impl Clients {
+    pub(super) fn new() -> Self {
+        Self(RecentClients::new(REMEMBERED_CLIENTS))
+    }
+
+    /// Takes the next entry of the log, and returns its changes.
+    pub(super) fn read<'a>(
+        &'a mut self,
+        time: u64,
+        (track, first): (&'a str, u64),
+        changes: &'a Changes<'a>,
+    ) -> Vec<Change<'a>> {
+        let server = changes.label().map_or(0, |label| label.server());
+        if let Some(label) = changes.label() {
+            for (number, details) in label.clients() {
+                let mut encoded = BytesMut::new();
+                details.encode(number, &mut encoded);
+                self.0.insert((server, number), encoded);
+            }
+            label
+                .runs()
+                .for_each(|run| _ = self.0.refresh((server, run.client)));
+        }
+        let details = |number| {
+            Some(
+                ClientDetails::decode(self.0.get((server, number))?)
+                    .next()?
+                    .1,
+            )
+        };
+        let changes = changes.iter().map(|(effect, cause, unit)| {
+            // An expiry, an eviction or a cached count is logged with the next write, whose client has not asked for it.
+            let is_sent = unit.run.client > 0 && cause.name().is_none() && cause != Cause::Read;
+            let sent = is_sent.then(|| Sent {
+                command: unit.run.command,
+                is_transaction: unit.run.is_transaction,
+                client: details(unit.run.client),
+            });
+            Change {
+                time,
+                position: (track, first + unit.index),
+                effect,
+                cause,
+                sent,
+            }
+        });
+        changes.collect()
+    }
 }
 
 impl<'a> Change<'a> {
-    /// Calls `visit` with each effect of an entry in a running server's log.
-    pub(super) fn for_each(entry: Logged<'_>, mut visit: impl FnMut(Change<'_>)) {
-        let (time, position) = (entry.time, ("", entry.position));
-        entry.for_each_change(|effect, cause| {
-            visit(Change {
-                time,
-                position,
-                effect,
-                cause,
-            });
-        });
+    /// Whether the change comes from a command that moves a whole key.
+    pub(super) fn moves_key(&self) -> bool {
+        self.sent
+            .is_some_and(|sent| KEY_MOVES.contains(&sent.command))
+    }
+
+    /// Whether its unit is one command that moves a key or an element.
+    pub(super) fn is_of_move(&self) -> bool {
+        self.sent.is_some_and(|sent| {
+            !sent.is_transaction && (self.moves_key() || ELEMENT_MOVES.contains(&sent.command))
+        })
+    }
+
+    /// Whether a client may have made the change, but the log does not say which.
+    pub(super) fn is_anonymous(&self) -> bool {
+        matches!(self.cause, Cause::Command | Cause::Restore)
+            && self.sent.is_none_or(|sent| sent.client.is_none())
     }
 
     fn parts(self) -> (Option<String>, u32, Args<'a>) {
@@ -99,6 +160,18 @@ impl<'a> Change<'a> {
             json!({"time": time, "position": position, "database": database, "command": command});
         if let Some(cause) = self.cause.name() {
             object["cause"] = cause.into();
+        }
+        if let Some(sent) = self.sent {
+            object["sent"] = sent.command.to_ascii_uppercase().into();
+            object["transaction"] = sent.is_transaction.into();
+        }
+        if let Some(client) = self.sent.and_then(|sent| sent.client) {
+            object["client"] = json!({
+                "address": json_word(client.address),
+                "name": json_word(client.name),
+                "library": json_word(client.library),
+                "version": json_word(client.version),
+            });
         }
         // JSON allows control characters beyond ASCII's first 32, but a terminal would act on them.
         let mut text = String::new();
@@ -134,6 +207,17 @@ impl fmt::Display for Change<'_> {
         }
         if words.len() > most_words {
             write!(f, " ...")?;
+        }
+        if let Some(sent) = self.sent {
+            let within = if sent.is_transaction { " in MULTI" } else { "" };
+            write!(
+                f,
+                " ({}{within}",
+                Word(sent.command.to_ascii_uppercase().as_bytes())
+            )?;
+            sent.client
+                .map_or(Ok(()), |client| write!(f, " by {client}"))?;
+            f.write_char(')')?;
         }
         self.cause
             .name()

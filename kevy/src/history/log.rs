@@ -1,17 +1,21 @@
 //! `kevy log` prints the logged writes, one per line.
 
-use super::change::{Change, Filter};
+use super::change::{Change, Clients};
+use super::filter::Filter;
 use super::remote::Remote;
 use super::source::Source;
-use super::time::parse_time;
+use super::time::{CLOCK_SLACK_MS, parse_time, show};
 use super::{Outcome, fail};
 use crate::endpoint::Endpoint;
 use kevy_log::at_once;
-use kevy_log::history::{Step, Timeline, for_each_change};
+use kevy_log::history::{Changes, Step, Timeline};
 use kevy_proto::log::Requests;
 use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+/// How far reading goes back at first, if the details of a client were logged before the first change. That usually suffices.
+const FIRST_REWIND_BYTES: u64 = 1024 * 1024;
 
 /// What to print.
 #[derive(Debug, clap::Args)]
@@ -39,6 +43,8 @@ struct Printer<'a> {
     out: BufWriter<StdoutLock<'static>>,
     written: io::Result<()>,
     has_found: bool,
+    /// How many changes in the range of times have no known client.
+    anonymous: u64,
 }
 
 impl Log {
@@ -63,37 +69,56 @@ impl Log {
             out: BufWriter::new(io::stdout().lock()),
             written: Ok(()),
             has_found: false,
+            anonymous: 0,
         };
         let is_whole = match &self.dir {
             Some(directory) => printer.print_directory(directory)?,
             None => printer.print_server().map(|()| true)?,
         };
+        self.filter.warn_of_anonymous(printer.anonymous);
         if !printer.has_found {
-            eprintln!(
-                "kevy: no change in the history matches. Commands are logged by their effect, such as INCR as SET"
-            );
+            eprintln!("kevy: no change in the history matches");
         }
         Ok(is_whole)
+    }
+
+    fn times(&self) -> std::ops::RangeInclusive<u64> {
+        self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX)
+    }
+
+    /// Warns if the requested times begin before the `oldest` one of a history that has lost its beginning.
+    fn warn_if_before(&self, oldest: u64) {
+        if self
+            .since
+            .or(self.until)
+            .is_some_and(|first| first < oldest)
+        {
+            eprintln!(
+                "kevy: warning: the history begins at {}, so earlier changes are missing. Another member or a backup may have them",
+                show(oldest)
+            );
+        }
     }
 }
 
 impl Printer<'_> {
     fn print_directory(&mut self, directory: &Path) -> Outcome<bool> {
-        let mut is_whole = true;
-        for mut source in Source::open_all(directory)? {
+        let (mut is_whole, mut sources) = (true, Source::open_all(directory)?);
+        let starts = sources.iter_mut().map(|source| {
+            if source.listing.begins_empty {
+                0
+            } else {
+                source.bounds().0
+            }
+        });
+        self.flags.warn_if_before(starts.min().unwrap_or(0));
+        for mut source in sources {
             if (1..self.flags.since.unwrap_or(0)).contains(&source.bounds().1) {
                 continue;
             }
+            let mut clients = Clients::new();
             let mut visit = |time, position, requests: &Requests<'_>| {
-                let position = (&*source.prefix, position);
-                for_each_change(requests, |effect, cause| {
-                    self.print(Change {
-                        time,
-                        position,
-                        effect,
-                        cause,
-                    });
-                });
+                self.print(&clients.read(time, (&source.prefix, position), &Changes::of(requests)));
                 self.written.is_ok()
             };
             let timeline = at_once(Timeline::scan(
@@ -110,31 +135,69 @@ impl Printer<'_> {
     }
 
     fn print_server(&mut self) -> Outcome<()> {
-        let since = self.flags.since.unwrap_or(0);
-        let (mut remote, mut tail) =
+        let (since, until) = self.flags.times().into_inner();
+        let is_early = |time: u64| (1..since.saturating_sub(CLOCK_SLACK_MS)).contains(&time);
+        let (mut remote, oldest) =
             Remote::open_log(&self.flags.server, |time, _| (1..since).contains(&time))?;
-        remote.read_log(&mut tail, &mut |step| {
-            if let Step::Entry(entry) = step {
-                Change::for_each(entry, |change| self.print(change));
+        if oldest.position() > 0 {
+            self.flags.warn_if_before(oldest.since());
+        }
+        // Reading begins just before the first change. If an entry then names a client whose details came earlier, it begins again
+        // further back, and skips what is printed already.
+        let (mut latest, mut rewind_bytes, mut unprinted) = (u64::MAX, FIRST_REWIND_BYTES, 0);
+        loop {
+            let mut tail = remote.skip(&oldest, |time, position| {
+                is_early(time) && position <= latest
+            })?;
+            let (start, mut clients, mut lacks_client) = (tail.position(), Clients::new(), false);
+            remote.read_log(&mut tail, &mut |step| {
+                let Step::Entry(entry) = step else {
+                    return true;
+                };
+                let changes = entry.changes();
+                let changes = clients.read(entry.time, ("", entry.position), &changes);
+                if entry.position >= unprinted && (since..=until).contains(&entry.time) {
+                    let mut senders = changes.iter().filter_map(|change| change.sent);
+                    lacks_client =
+                        start > oldest.position() && senders.any(|it| it.client.is_none());
+                    unprinted = entry.position;
+                    if !lacks_client {
+                        self.print(&changes);
+                    }
+                }
+                self.written.is_ok()
+                    && !lacks_client
+                    && entry.time <= until.saturating_add(CLOCK_SLACK_MS)
+            })?;
+            if !lacks_client {
+                return Ok(self.flush()?);
             }
-            self.written.is_ok()
-        })?;
-        Ok(self.flush()?)
+            (latest, rewind_bytes) = (
+                start.saturating_sub(rewind_bytes),
+                rewind_bytes.saturating_mul(4),
+            );
+        }
     }
 
-    fn print(&mut self, change: Change<'_>) {
+    /// Prints the selected changes of an entry.
+    fn print(&mut self, changes: &[Change<'_>]) {
         let flags = self.flags;
-        let times = flags.since.unwrap_or(0)..=flags.until.unwrap_or(u64::MAX);
-        if self.written.is_ok()
-            && times.contains(&change.time)
-            && flags.filter.selects(change.effect, change.cause)
+        if changes
+            .first()
+            .is_none_or(|first| !flags.times().contains(&first.time))
         {
-            self.has_found = true;
-            self.written = if flags.json {
-                writeln!(self.out, "{}", change.to_json())
-            } else {
-                writeln!(self.out, "{change}")
-            };
+            return;
+        }
+        for (change, is_selected) in changes.iter().zip(flags.filter.select(changes)) {
+            self.anonymous += u64::from(change.is_anonymous());
+            if is_selected && self.written.is_ok() {
+                self.has_found = true;
+                self.written = if flags.json {
+                    writeln!(self.out, "{}", change.to_json())
+                } else {
+                    writeln!(self.out, "{change}")
+                };
+            }
         }
     }
 

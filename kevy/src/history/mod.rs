@@ -4,6 +4,7 @@
 mod archiver;
 mod change;
 mod compress;
+mod filter;
 mod follow;
 mod locate;
 mod log;

@@ -22,6 +22,8 @@ pub(super) struct Remote {
     connection: BufReader<Box<dyn Connection>>,
     /// The file and the offset of each piece that was requested ahead.
     ahead: VecDeque<(String, u64)>,
+    /// How many whole pieces were read in a row.
+    streak: usize,
     pub(super) progress: Option<Progress>,
 }
 
@@ -30,6 +32,7 @@ impl Remote {
         Ok(Self {
             connection: BufReader::new(server.connect(CONNECT_TIMEOUT, READ_TIMEOUT)?),
             ahead: VecDeque::new(),
+            streak: 0,
             progress: None,
         })
     }
@@ -110,6 +113,16 @@ impl Remote {
         Ok((remote, tail))
     }
 
+    /// As [`Tail::skip`].
+    pub(super) fn skip(
+        &mut self,
+        tail: &Tail,
+        is_early: impl Fn(u64, u64) -> bool,
+    ) -> Outcome<Tail> {
+        let head = self.head()?;
+        Ok(at_once(tail.skip(self, head, is_early)).map_err(|fault| describe(&fault))?)
+    }
+
     /// Passes all that the server has logged up to now to `visit`, until that returns false.
     pub(super) fn read_log(
         &mut self,
@@ -148,12 +161,15 @@ impl Remote {
                 &length.to_string(),
             ])?
         };
-        // A reader that has got a whole piece wants the next ones too. Without this, each piece would take a round trip.
+        // A reader that has got whole pieces wants the next ones too. Without this, each piece would take a round trip. It gets no more
+        // in advance than it has read, since it may stop at any time.
         let end = offset + piece.len() as u64;
-        while piece.len() == length
-            && end.is_multiple_of(PIECE_BYTES as u64)
-            && self.ahead.len() < PIECES_AHEAD
-        {
+        self.streak = if piece.len() == PIECE_BYTES {
+            self.streak + 1
+        } else {
+            0
+        };
+        while self.ahead.len() < self.streak.min(PIECES_AHEAD) {
             let offset = end + (self.ahead.len() * PIECE_BYTES) as u64;
             send(
                 &mut self.connection,

@@ -5,6 +5,11 @@ use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 /// The value of `latest`, which stands for the newest restorable time.
 pub(super) const LATEST: u64 = u64::MAX;
 
+/// The times in a log can step back by this many milliseconds, because several threads read the clock.
+pub(super) const CLOCK_SLACK_MS: u64 = 1000;
+/// No log is older than this time in 2020, so a smaller number is probably a position. Only 0 means the same as both.
+const EARLIEST_SECONDS: u64 = 1_600_000_000;
+
 pub(super) fn now() -> u64 {
     Timestamp::now().as_millisecond().max(0) as u64
 }
@@ -32,6 +37,14 @@ pub(crate) fn parse_duration(text: &str) -> Result<u64, &'static str> {
 pub(super) fn parse_time(text: &str) -> Result<u64, &'static str> {
     if text == "latest" {
         return Ok(LATEST);
+    }
+    if text
+        .parse()
+        .is_ok_and(|number| (1..EARLIEST_SECONDS).contains(&number))
+    {
+        return Err(
+            "as Unix seconds, that is before 2020. If it is a position, give it to `kevy undo` without a flag, or to `kevy restore --before`",
+        );
     }
     let time = if text.ends_with("ago") {
         duration(text).and_then(|ago| Timestamp::now().checked_add(ago).ok())
@@ -74,6 +87,7 @@ mod tests {
             "2030-01-01T00:00:00",
             "1893456000000",
             "-5",
+            "4096",
             "1.2.3",
             "99999d ago",
         ] {

@@ -101,6 +101,9 @@ impl Families {
                 self.add_fields(table, &row, &vec![(label, name.into())]);
             }
         }
+        for (name, row) in info.applications() {
+            self.add_fields(fields::CLIENT, &row, &vec![("client", name)]);
+        }
         for row in info.rows("slave").values() {
             let address = ["ip", "port"].map(|name| row.text(name).unwrap_or_default());
             self.add_fields(fields::REPLICA, row, &vec![("replica", address.join(":"))]);

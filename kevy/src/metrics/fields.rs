@@ -110,6 +110,15 @@ pub(super) const COMMAND: &[Field] = &[
     Field("failed_calls", "command_failed_total", 1.0, "Calls that ended with an error."),
 ];
 
+/// The metrics from the field `clientstat<n>`.
+#[rustfmt::skip]
+pub(super) const CLIENT: &[Field] = &[
+    Field("commands", "client_commands_total", 1.0, "Commands of the clients with this name, or else of this library and host."),
+    Field("usec", "client_command_seconds_total", 1e6, "How long their commands ran."),
+    Field("input_bytes", "client_received_bytes_total", 1.0, "Bytes that they have sent."),
+    Field("output_bytes", "client_sent_bytes_total", 1.0, "Bytes that they were sent."),
+];
+
 /// The metrics from the field `errorstat_<code>`.
 #[rustfmt::skip]
 pub(super) const ERROR: &[Field] = &[

@@ -12,7 +12,7 @@ const SERVERS: usize = 128;
 const REPLY_BYTES: usize = 4 << 20;
 /// A server that takes longer to accept or to answer is shown as down.
 const TIMEOUT: Duration = Duration::from_secs(1);
-const SECTIONS: [&str; 4] = ["INFO", "default", "shards", "members"];
+const SECTIONS: [&str; 5] = ["INFO", "default", "shards", "members", "clientstats"];
 /// The text shown in place of `INFO` for an embedded member, which cannot be queried.
 pub(super) const EMBEDDED: &str = "embedded store";
 

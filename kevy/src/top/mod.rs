@@ -1,5 +1,6 @@
 //! `kevy top`: the members of a group and the shards of one of them, refreshed in place. `kevy status` asks the same servers once.
 
+mod clients;
 mod diagnosis;
 mod edits;
 mod group;
@@ -15,6 +16,7 @@ pub(crate) use status::Status;
 
 use crate::endpoint::Endpoint;
 use group::Group;
+use screen::Detail;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -24,6 +26,9 @@ use std::time::Duration;
 pub(crate) struct Top {
     #[command(flatten)]
     server: Endpoint,
+    /// Show the commands, the time and the bytes of each application, in place of the shards
+    #[arg(long)]
+    clients: bool,
     /// Seconds between two updates
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = interval)]
     interval: Duration,
@@ -49,9 +54,14 @@ impl Top {
                 "{reason}. Name a running server with --host and --port"
             ))
         });
+        let detail = if self.clients {
+            Detail::Clients
+        } else {
+            Detail::Shards
+        };
         let result = group.and_then(|group| match self.count {
-            None if io::stdout().is_terminal() => terminal::show(group, self.interval),
-            count => print(group, self.interval, count.unwrap_or(1)),
+            None if io::stdout().is_terminal() => terminal::show(group, detail, self.interval),
+            count => print(group, detail, self.interval, count.unwrap_or(1)),
         });
         match result {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -63,10 +73,10 @@ impl Top {
     }
 }
 
-fn print(mut group: Group, interval: Duration, count: u64) -> io::Result<()> {
+fn print(mut group: Group, detail: Detail, interval: Duration, count: u64) -> io::Result<()> {
     for _ in 0..count {
         std::thread::sleep(interval);
-        let lines = screen::lines(&group.sample(), None, usize::MAX);
+        let lines = screen::lines(&group.sample(), None, detail, usize::MAX);
         let text: Vec<_> = lines.into_iter().map(|line| line.text).collect();
         writeln!(io::stdout(), "{}\n", text.join("\n"))?;
     }

@@ -38,8 +38,21 @@ pub(super) fn shown(samples: &[Sample], chosen: Option<&str>) -> usize {
         .unwrap_or(0)
 }
 
-/// Renders the screen, with the shards of the server at address `chosen`. Columns other than the state are dropped to fit `width`.
-pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> Vec<Line> {
+/// What the screen shows of one server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Detail {
+    #[default]
+    Shards,
+    Clients,
+}
+
+/// Renders the screen, with the `detail` of the server at address `chosen`. Columns other than the state are dropped to fit `width`.
+pub(super) fn lines(
+    samples: &[Sample],
+    chosen: Option<&str>,
+    detail: Detail,
+    width: usize,
+) -> Vec<Line> {
     let shown = shown(samples, chosen);
     let rows = samples.iter().enumerate().map(|(index, sample)| {
         let (cells, is_healthy) = server_cells(sample);
@@ -59,7 +72,9 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
     };
     let mut lines = table(heading, rows.collect(), (width, optional));
     lines.extend(unwritten_scopes(samples).map(|text| line(&text, Style::Trouble)));
-    if let Some(sample) = samples.get(shown) {
+    if let Some(sample) = samples.get(shown).filter(|_| detail == Detail::Clients) {
+        lines.extend(super::clients::lines(sample, width));
+    } else if let Some(sample) = samples.get(shown) {
         let title = format!(
             "Shards of {}{}",
             sample.label(),
@@ -210,11 +225,11 @@ fn growth(now: &Info, before: &Info, name: &str) -> Option<f64> {
     Some(now.number(name)? - before.number(name)?).filter(|growth| *growth >= 0.0)
 }
 
-fn percent(share: Option<f64>) -> String {
+pub(super) fn percent(share: Option<f64>) -> String {
     share.map_or_else(|| UNKNOWN.into(), |share| format!("{:.0}%", share * 100.0))
 }
 
-fn count(number: Option<f64>) -> String {
+pub(super) fn count(number: Option<f64>) -> String {
     scaled(number, 1000.0, ["", "k", "M", "G", "T"])
 }
 
@@ -303,7 +318,7 @@ mod tests {
             sample("a", Err("no\x1b[2J"), ""),
             sample("b", Ok(now), before),
         ];
-        let text: Vec<_> = lines(&samples, None, 80)
+        let text: Vec<_> = lines(&samples, None, Detail::Shards, 80)
             .into_iter()
             .map(|line| line.text)
             .collect();
@@ -328,7 +343,7 @@ mod tests {
             sample("a", Err("connection refused"), ""),
             sample("b", Ok(member), ""),
         ];
-        let lines = lines(&samples, None, 60);
+        let lines = lines(&samples, None, Detail::Shards, 60);
         let ends = [
             "STATE",
             "connection refused",

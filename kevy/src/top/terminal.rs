@@ -1,7 +1,7 @@
 //! The interactive mode of `kevy top`. A separate thread polls the servers, so that the keyboard still works while a server hangs.
 
 use super::group::{Group, Sample};
-use super::screen::{self, Line, Style};
+use super::screen::{self, Detail, Line, Style};
 use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::style::{PrintStyledContent, Stylize};
 use crossterm::terminal::{self, Clear, ClearType};
@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// How often new samples and signals are looked for.
 const TICK: Duration = Duration::from_millis(50);
-const HELP: &str = "kevy top    q quit   tab next server   p follow the primary   up/down scroll";
+const HELP: &str =
+    "kevy top    q quit  tab next server  p primary  c clients or shards  up/down scroll";
 
 /// A guard that keeps the terminal in raw mode and on the alternate screen.
 struct RawScreen;
@@ -41,12 +42,13 @@ struct View {
     samples: Vec<Sample>,
     /// The address of the server selected with Tab. With `None`, the primary's shards are shown.
     chosen: Option<String>,
+    detail: Detail,
     /// The number of lines scrolled off the top.
     scrolled: usize,
 }
 
 /// Shows the screen until the user quits or a signal arrives.
-pub(super) fn show(mut group: Group, interval: Duration) -> io::Result<()> {
+pub(super) fn show(mut group: Group, detail: Detail, interval: Duration) -> io::Result<()> {
     let is_signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
@@ -58,7 +60,13 @@ pub(super) fn show(mut group: Group, interval: Duration) -> io::Result<()> {
             std::thread::sleep(interval);
         }
     })?;
-    let (_screen, mut view) = (RawScreen::enter()?, View::default());
+    let (_screen, mut view) = (
+        RawScreen::enter()?,
+        View {
+            detail,
+            ..View::default()
+        },
+    );
     while !is_signalled.load(Ordering::Relaxed) {
         if let Ok(samples) = rounds.try_recv() {
             view.samples = samples;
@@ -86,6 +94,8 @@ impl View {
                 let next = self.samples.get(next).or(self.samples.first());
                 self.chosen = next.map(|sample| sample.address.clone());
             }
+            KeyCode::Char('c') if self.detail == Detail::Shards => self.detail = Detail::Clients,
+            KeyCode::Char('c') => self.detail = Detail::Shards,
             KeyCode::Char('p') => self.chosen = None,
             KeyCode::Up => self.scrolled = self.scrolled.saturating_sub(1),
             KeyCode::Down => self.scrolled += 1,
@@ -95,7 +105,12 @@ impl View {
 
     fn draw(&mut self) -> io::Result<()> {
         let (columns, rows) = terminal::size()?;
-        let lines = screen::lines(&self.samples, self.chosen.as_deref(), columns.into());
+        let lines = screen::lines(
+            &self.samples,
+            self.chosen.as_deref(),
+            self.detail,
+            columns.into(),
+        );
         let head = [HELP, ""].map(|text| Line {
             text: text.into(),
             style: Style::Plain,

@@ -1,7 +1,12 @@
 //! Going back to an earlier time, from a data directory and from a backup that follows.
 
+mod clients;
 mod copies;
 mod erasure;
+mod merge;
+mod merge_model;
+mod moves;
+mod relay;
 mod tracks;
 mod undo;
 mod undo_model;

@@ -1,5 +1,6 @@
 //! Metrics, probes, the dashboard, the alert rules and `kevy top`.
 
+mod clients;
 mod metrics;
 mod prometheus;
 mod top;

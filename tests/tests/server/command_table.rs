@@ -29,6 +29,7 @@ const LATER: &[(&[&str], &str)] = &[
             "repl.token",
             "repl.wait",
             "scope",
+            "scope|client",
             "scope|help",
             "scope|library",
             "scope|list",

@@ -2,8 +2,10 @@
 
 use super::columns::in_group;
 use super::is_option;
+use crate::keyspace::{Entry, Value};
 use crate::number::integer;
-use crate::rdb::payload;
+use crate::rdb::{Decoded, payload};
+use crate::value::Stream;
 use crate::{Command, Context, Effects, EventClasses};
 use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -68,6 +70,9 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let options = Options::read(args)?;
     let key = args.at(1);
     let exists = cx.keyspace.peek(key, cx.now, cx.effects).is_some();
+    if options.merge && exists {
+        return merge(cx, key, args.at(3));
+    }
     if exists && !options.replace {
         return Err(ErrorReply::text("BUSYKEY Target key name already exists."));
     }
@@ -108,6 +113,27 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
+/// Adds to a stream the entries and groups of a payload that it lacks. `XADD` cannot do that, since their ids may be lower than its last.
+fn merge(cx: &mut Context<'_>, key: &[u8], payload: &[u8]) -> Result<(), ErrorReply> {
+    let limits = cx.keyspace.encoding_limits();
+    let Decoded::Collection(Value::Stream(other)) = payload::restore(payload, &limits, false)?.0
+    else {
+        return Err(ErrorReply::text("ERR MERGE needs the payload of a stream"));
+    };
+    let own = cx.keyspace.collection::<Stream>(key, cx.now, cx.effects)?;
+    let union = own.map_or(&*other, |own| own).union(&other, &limits);
+    let deadline = cx.keyspace.held(key).and_then(Entry::deadline);
+    let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
+    access.set_loaded(Decoded::Collection(Value::Stream(union.into())), deadline);
+    access.note_event(EventClasses::GENERIC, "restore");
+    let logged = (cx.keyspace.held(key)).and_then(|entry| payload::of(entry, cx.now.unix.0));
+    let logged = logged.expect("every stream has a payload");
+    emit_effects(cx.effects, (key, &logged), None, deadline);
+    cx.effects.label_cause(1, key, "restore");
+    cx.reply.ok();
+    Ok(())
+}
+
 fn remove(cx: &mut Context<'_>, key: &[u8]) {
     if cx.keyspace.remove(key, cx.now, cx.effects) {
         cx.effects.emit(&[b"DEL", key]);
@@ -134,10 +160,12 @@ fn emit_effects(
     }
 }
 
-/// `[REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`; the last two exclude each other.
+/// `[REPLACE | MERGE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`; the last two exclude each other.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 struct Options {
     replace: bool,
+    merge: bool,
     absolute: bool,
     idle_seconds: u32,
     has_idle: bool,
@@ -151,7 +179,8 @@ impl Options {
         while at < args.len() {
             let value = args.get(at + 1);
             match value {
-                _ if is_option(args, at, "replace") => options.replace = true,
+                _ if is_option(args, at, "replace") && !options.merge => options.replace = true,
+                _ if is_option(args, at, "merge") && !options.replace => options.merge = true,
                 _ if is_option(args, at, "absttl") => options.absolute = true,
                 Some(value) if is_option(args, at, "idletime") && options.frequency.is_none() => {
                     options.idle_seconds = idle_seconds(value)?;

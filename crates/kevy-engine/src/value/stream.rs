@@ -17,6 +17,7 @@ pub(crate) mod producers;
 mod radix;
 mod rebuild;
 pub(crate) mod times;
+mod union;
 
 pub use crate::rdb::Element;
 pub(crate) use block::Block;

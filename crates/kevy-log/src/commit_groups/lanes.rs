@@ -13,6 +13,7 @@
 
 use super::records::Records;
 use super::sync::{AtomicBool, AtomicU64, Mutex, MutexGuard, order};
+use super::{ClientTable, Streams};
 use bytes::BytesMut;
 use crossbeam_utils::CachePadded;
 use kevy_proto::log::{RequestList, Requests};
@@ -51,6 +52,8 @@ pub struct Closed {
     /// Buffers for the stores' commits. The first `used` hold writes, and the others are empty.
     stores: Vec<Records>,
     used: usize,
+    /// The encoded label that names the clients of the writes, or nothing.
+    label: BytesMut,
 }
 
 impl<N: Default> Lanes<N> {
@@ -220,11 +223,30 @@ impl Closed {
         self.stores[..self.used].iter().map(Records::requests)
     }
 
+    /// Adds the label that names the clients of the writes, unless all are the server's own. The entry must then be made with
+    /// [`Closed::take_long`] if that is possible.
+    #[inline]
+    pub fn name_clients(&mut self, table: &mut ClientTable, streams: Streams<'_>) {
+        let stores = &self.stores[..self.used];
+        if stores.iter().any(Records::has_senders) {
+            table.push_label(
+                |push| Records::for_each_sender(stores, push),
+                streams,
+                &mut self.label,
+            );
+        }
+    }
+
+    fn label(&self) -> Requests<'_> {
+        Requests::encoded((!self.label.is_empty()).into(), &self.label)
+    }
+
     /// An upper bound on the length of the commit group's log entry.
     pub fn entry_bytes(&self) -> usize {
         /// Room for the entry's kind byte and the longest encoded count.
         const HEAD_BYTES: usize = 11;
         HEAD_BYTES
+            + self.label.len()
             + self
                 .stores()
                 .map(|records| records.bytes().len())
@@ -238,12 +260,15 @@ impl Closed {
 
     /// Removes and returns the commit group's writes if they all fit into one large buffer, which can become a log frame without copying.
     pub fn take_long(&mut self) -> Option<RequestList> {
-        Records::take_long(&mut self.stores[..self.used])
+        let mut long = Records::take_long(&mut self.stores[..self.used])?;
+        // The label comes last here, so that the large value need not move.
+        long.append(self.label());
+        Some(long)
     }
 
     /// Appends the commit group's writes to `out` as one log entry, in an order in which a single thread could have made them.
     pub fn push_entry(&self, out: &mut BytesMut) {
-        Records::push_entry(&self.stores[..self.used], out);
+        Records::push_entry(&self.stores[..self.used], self.label(), out);
     }
 
     /// Calls [`Records::keep_at_most`] on the buffers of this commit group, which go back to the lanes.
@@ -256,6 +281,7 @@ impl Closed {
     /// Empties the commit group, so that it can be reused.
     pub fn clear(&mut self) {
         self.stores[..self.used].iter_mut().for_each(Records::clear);
+        self.label.clear();
         self.used = 0;
     }
 

@@ -5,11 +5,14 @@
 
 mod lanes;
 mod records;
+mod senders;
 #[cfg(test)]
 mod tests;
 
+use crate::clients::{Client, ClientTable, Streams};
 pub use lanes::{Closed, Lanes};
 pub use records::Records;
+pub use senders::Sender;
 
 /// The synchronization types that this module uses. `tests/commit_group_model.rs` replaces them with loom's.
 mod sync {

@@ -1,8 +1,12 @@
 //! A buffer of one shard's writes, with marks at which they must be ordered relative to the writes of other shards.
 
+use super::Client;
+use super::senders::{Sender, Senders};
 use bytes::BytesMut;
+use kevy_proto::log::units::Run;
 use kevy_proto::log::{RequestList, Requests, push_request};
 use kevy_proto::resp::Args;
+use std::ops::Range;
 
 /// The largest buffer that is kept for reuse, unless memory is short.
 const KEPT_BYTES: usize = 1024 * 1024;
@@ -22,6 +26,7 @@ pub struct Records {
     /// Further commands go into its spare capacity. If they do not fit, its content is first copied to `bytes`.
     long: Option<RequestList>,
     marks: Vec<Mark>,
+    senders: Senders,
     /// The largest allocation that [`Records::clear`] keeps.
     kept_bytes: usize,
 }
@@ -33,6 +38,7 @@ impl Default for Records {
             count: 0,
             long: None,
             marks: Vec::new(),
+            senders: Senders::default(),
             kept_bytes: KEPT_BYTES,
         }
     }
@@ -46,6 +52,17 @@ struct Mark {
     /// The byte range of the barrier's command. It is empty if only another shard's buffer holds that command.
     start: usize,
     end: usize,
+    /// How many commands of the buffer precede the barrier.
+    before: u64,
+}
+
+/// Consecutive commands of one store in a log entry.
+struct Slice<'a> {
+    /// The number of the barrier that they precede, and whether they are that barrier's own command.
+    order: (u64, bool),
+    store: &'a Records,
+    bytes: Range<usize>,
+    commands: Range<u64>,
 }
 
 impl Records {
@@ -125,12 +142,31 @@ impl Records {
     /// If `number` is not above the previous barrier's.
     pub fn push_barrier(&mut self, number: u64, effect: Option<Args<'_>>) {
         assert!(self.marks.last().is_none_or(|last| last.number < number));
-        let start = self.buffer().len();
+        let (start, before) = (self.buffer().len(), self.count);
         if let Some(effect) = effect {
             self.push(effect);
         }
         let end = self.bytes.len();
-        self.marks.push(Mark { number, start, end });
+        self.marks.push(Mark {
+            number,
+            start,
+            end,
+            before,
+        });
+    }
+
+    /// Whether some commands have no sender yet. `pending` more are about to be appended.
+    #[inline]
+    pub fn lacks_sender(&self, pending: u64) -> bool {
+        self.count + pending > self.senders.count()
+    }
+
+    /// Names the sender of the commands that have none yet, and of `pending` more that will be appended before the next commit.
+    #[inline]
+    pub fn set_sender(&mut self, sender: Sender<'_>, pending: u64) {
+        if self.lacks_sender(pending) {
+            self.senders.push(sender, self.count + pending);
+        }
     }
 
     /// Lowers the size of the allocations that [`Records::clear`] keeps.
@@ -146,6 +182,7 @@ impl Records {
         }
         self.bytes.clear();
         self.marks.clear();
+        self.senders.clear(self.kept_bytes);
         (self.count, self.long) = (0, None);
     }
 
@@ -153,6 +190,8 @@ impl Records {
     /// cross-shard ordering marks, to make them unique in the process.
     #[inline]
     pub(super) fn append(&mut self, unit: &mut Self, first_barrier: u64) {
+        debug_assert!(unit.senders.count() <= unit.count, "no command is pending");
+        self.senders.append(&mut unit.senders, self.count);
         let has_room = |long: &mut RequestList| self.fits_into(long.spare_bytes());
         if let Some(mut long) = unit.long.take_if(has_room) {
             if !self.is_empty() {
@@ -166,13 +205,14 @@ impl Records {
         } else if unit.marks.is_empty() {
             self.extend(unit.requests());
         } else {
-            let offset = self.buffer().len();
+            let (offset, before) = (self.buffer().len(), self.count);
             self.extend(unit.requests());
             for mark in &unit.marks {
                 self.marks.push(Mark {
                     number: first_barrier + mark.number,
                     start: offset + mark.start,
                     end: offset + mark.end,
+                    before: before + mark.before,
                 });
             }
         }
@@ -221,43 +261,85 @@ impl Records {
         Some(long)
     }
 
-    /// Appends the writes of all `stores` as one log entry, in an order in which a single thread could have made them.
-    pub(super) fn push_entry(stores: &[Self], out: &mut BytesMut) {
-        let count = stores.iter().map(|store| store.count).sum();
-        if stores.iter().any(|store| !store.marks.is_empty()) {
-            return Self::push_merged(stores, count, out);
+    /// Whether a client has caused any of the commands.
+    #[inline]
+    pub(super) fn has_senders(&self) -> bool {
+        self.senders.count() > 0
+    }
+
+    /// Passes the senders of all `stores` to `visit`, in the order that [`Records::take_long`] or else [`Records::push_entry`] gives to
+    /// their commands.
+    #[inline]
+    pub(super) fn for_each_sender(
+        stores: &[Self],
+        visit: &mut dyn FnMut(Option<&Client>, Run<'static>),
+    ) {
+        if stores.iter().any(Self::has_barriers) {
+            for slice in Self::merge(stores) {
+                slice.store.senders.for_each(slice.commands, visit);
+            }
+            return;
         }
-        kevy_proto::log::push_encoded_effects(out, &Requests::encoded(count, &[]));
-        for store in stores {
-            out.extend_from_slice(store.requests().bytes());
+        let first = Self::find_long(stores).unwrap_or(0);
+        let (before, after) = stores.split_at(first);
+        for store in after[..1].iter().chain(before).chain(&after[1..]) {
+            store.senders.for_each(0..store.count, visit);
         }
     }
 
-    #[cold]
-    fn push_merged(stores: &[Self], mut count: u64, out: &mut BytesMut) {
-        // Split each shard's writes at its barriers (cross-shard commands), and sort the slices by the barrier that ends them. A barrier's
-        // own command comes after all of those slices.
-        let mut slices: Vec<((u64, bool), &[u8])> = Vec::new();
-        for store in stores {
-            let (bytes, mut at) = (store.requests().bytes(), 0);
-            for mark in &store.marks {
-                slices.push(((mark.number, false), &bytes[at..mark.start]));
-                slices.push(((mark.number, true), &bytes[mark.start..mark.end]));
-                at = mark.end;
+    /// Appends `label` and the writes of all `stores` as one log entry, in an order in which a single thread could have made them.
+    pub(super) fn push_entry(stores: &[Self], label: Requests<'_>, out: &mut BytesMut) {
+        let mut begin = |count: u64| {
+            let head = Requests::encoded(label.len() + count, label.bytes());
+            kevy_proto::log::push_encoded_effects(out, &head);
+        };
+        if stores.iter().any(Self::has_barriers) {
+            let slices = Self::merge(stores);
+            begin(
+                slices
+                    .iter()
+                    .map(|it| it.commands.end - it.commands.start)
+                    .sum(),
+            );
+            for slice in slices {
+                out.extend_from_slice(&slice.store.requests().bytes()[slice.bytes]);
             }
-            slices.push(((u64::MAX, false), &bytes[at..]));
+        } else {
+            begin(stores.iter().map(|store| store.count).sum());
+            for store in stores {
+                out.extend_from_slice(store.requests().bytes());
+            }
         }
-        slices.retain(|(_, bytes)| !bytes.is_empty());
-        slices.sort_by_key(|(order, _)| *order);
+    }
+
+    /// Splits each shard's writes at its barriers (cross-shard commands), and sorts the slices by the barrier that ends them. A barrier's
+    /// own command comes after all of those slices.
+    #[cold]
+    fn merge(stores: &[Self]) -> Vec<Slice<'_>> {
+        let mut slices = Vec::new();
+        for store in stores {
+            let mut at = (0, 0);
+            let mut cut = |order, end: (usize, u64)| {
+                let (bytes, commands) = (at.0..end.0, at.1..end.1);
+                at = end;
+                slices.push(Slice {
+                    order,
+                    store,
+                    bytes,
+                    commands,
+                });
+            };
+            for mark in &store.marks {
+                let after = mark.before + u64::from(mark.end > mark.start);
+                cut((mark.number, false), (mark.start, mark.before));
+                cut((mark.number, true), (mark.end, after));
+            }
+            cut((u64::MAX, false), (store.len_bytes(), store.count));
+        }
+        slices.retain(|slice| !slice.bytes.is_empty());
+        slices.sort_by_key(|slice| slice.order);
         // Several shards may have recorded the same cross-shard command. Keep only one copy.
-        slices.dedup_by(|(order, _), (before, _)| {
-            let is_copy = order.1 && order == before;
-            count -= u64::from(is_copy);
-            is_copy
-        });
-        kevy_proto::log::push_encoded_effects(out, &Requests::encoded(count, &[]));
-        for (_, bytes) in slices {
-            out.extend_from_slice(bytes);
-        }
+        slices.dedup_by(|slice, before| slice.order.1 && slice.order == before.order);
+        slices
     }
 }

@@ -24,7 +24,7 @@ fn records(words: &str) -> Records {
 
 fn entry(stores: &[Records]) -> String {
     let (mut out, mut words) = (BytesMut::new(), Vec::new());
-    Records::push_entry(stores, &mut out);
+    Records::push_entry(stores, kevy_proto::log::Requests::none(), &mut out);
     let [Ok(Entry::Effects(effects))] = Entries::of(&out).collect::<Vec<_>>()[..] else {
         panic!("not one entry of effects: {out:?}");
     };

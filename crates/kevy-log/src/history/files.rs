@@ -105,7 +105,7 @@ pub struct Listing {
     /// The files in replay order, each under only one of its names.
     pub names: Vec<Name>,
     /// The first segment starts from an empty keyspace, so it needs no snapshot.
-    pub(super) begins_empty: bool,
+    pub begins_empty: bool,
     /// The files are those of a continuous backup.
     pub(super) is_track: bool,
     /// A time and a log position: everything logged up to that time lies before the position.

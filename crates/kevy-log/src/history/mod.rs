@@ -5,7 +5,7 @@
 //!
 //! These items are internal to kevy, and may change.
 
-mod cause;
+mod changes;
 mod files;
 mod reader;
 mod restore;
@@ -19,7 +19,7 @@ mod track;
 
 pub use crate::replay::replay_selected;
 pub(crate) use crate::stamp::Stamp;
-pub use cause::{Cause, for_each_change};
+pub use changes::{Cause, Changes};
 pub(crate) use files::empty_snapshot;
 pub use files::{Form, Listing, Name, adopt_superseded, is_kept};
 pub use restore::{State, restore, verify_snapshots};

@@ -6,7 +6,7 @@ use crate::{DirectoryFault, Disk, DiskAction, FRAME_BYTES, LoadFault, LoadReason
 use bytes::{Buf, BytesMut};
 use kevy_proto::log::{
     Entries, Entry, FRAME_HEADER_BYTES, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader,
-    Verdict, decode_frame, is_preallocated, judge_fault,
+    Verdict, decode_frame, is_preallocated, judge_fault, time_of_frame,
 };
 use std::io::ErrorKind;
 
@@ -112,6 +112,38 @@ impl FrameReader {
             self.input.end + skipped - buffered,
             self.position.max(position),
         );
+    }
+
+    /// The time and the position of the first frame that begins at one of these `positions`. Only its header is read, which has its own
+    /// position and can be found by that.
+    pub(super) async fn find_frame(
+        &self,
+        disk: &mut impl Disk,
+        positions: std::ops::Range<u64>,
+    ) -> Result<Option<(u64, u64)>, DirectoryFault> {
+        let mut input = Input {
+            name: self.input.name,
+            bytes: BytesMut::new(),
+            end: SEGMENT_HEADER_BYTES as u64 + positions.start.saturating_sub(self.header.position),
+            piece_bytes: 0,
+        };
+        for position in positions.clone() {
+            while input.bytes.len() < FRAME_HEADER_BYTES {
+                // The pieces grow with the distance, so that neither small nor large frames take many bytes or requests.
+                let searched = (position - positions.start) as usize;
+                input.piece_bytes = (searched / 2)
+                    .next_power_of_two()
+                    .clamp(FIRST_PIECE_BYTES, PIECE_BYTES / 8);
+                if !input.fill(disk).await? {
+                    return Ok(None);
+                }
+            }
+            if let Some(time) = time_of_frame(&input.bytes, position) {
+                return Ok(Some((time * u64::from(self.has_times), position)));
+            }
+            input.bytes.advance(1);
+        }
+        Ok(None)
     }
 
     /// Reads the next frame. Its `epoch` field holds its timestamp, or 0 if it has none.

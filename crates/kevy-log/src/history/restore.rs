@@ -1,5 +1,6 @@
 //! Rebuilds the data as of a point in the history.
 
+use super::changes::Positions;
 use super::reader::FrameReader;
 use super::{Cut, Listing, Name};
 use crate::counting::Counting;
@@ -123,10 +124,20 @@ impl State {
         while reader.position < before
             && let Some(frame) = reader.next(disk).await?
         {
-            let mut position = frame.position;
+            let mut positions = Positions::of(&frame);
+            // Only the frame with the restore point needs its positions counted.
+            let is_whole = frame.position + frame.len_bytes() as u64 <= before;
             let read = joiner.read_items(frame.entries, |item| {
+                let position = match &item {
+                    Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests))
+                        if !is_whole =>
+                    {
+                        positions.take(requests).start
+                    }
+                    Item::Entry(_) | Item::Note(_) => positions.next(),
+                };
                 if position < before {
-                    position += u64::from(self.take(item, name.is_segment, visit));
+                    self.take(item, name.is_segment, visit);
                 }
                 Ok(())
             });

@@ -1,8 +1,9 @@
 //! Reads a running server's log in order, from one of its snapshots on, and goes on as the log grows.
 
+use super::changes::Positions;
 use super::reader::FrameReader;
 use super::track::replaces_keys;
-use super::{Cause, Head, Name, State, for_each_change};
+use super::{Changes, Head, Name, State};
 use crate::notes::Notes;
 use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, LoadReason};
@@ -27,25 +28,18 @@ pub enum Step<'a> {
 pub struct Logged<'a> {
     /// When it was logged, in Unix milliseconds.
     pub time: u64,
-    /// Its position, as [`Timeline`](super::Timeline) counts it.
+    /// The position of its first unit, as [`Timeline`](super::Timeline) counts it.
     pub position: u64,
     requests: Requests<'a>,
     notes: &'a Notes,
 }
 
 impl Logged<'_> {
-    /// As [`for_each_change`], but also tells the effects that only maintain the server's copy of a scope.
-    pub fn for_each_change(&self, mut visit: impl FnMut(Args<'_>, Cause)) {
-        for_each_change(&self.requests, |effect, cause| {
-            visit(
-                effect,
-                if self.is_of_sync(effect) {
-                    Cause::Sync
-                } else {
-                    cause
-                },
-            );
-        });
+    /// Its effects. Those that only maintain the server's copy of a scope have the cause [`Cause::Sync`](super::Cause::Sync).
+    pub fn changes(&self) -> Changes<'_> {
+        let mut changes = Changes::of(&self.requests);
+        changes.set_sync(|effect| self.is_of_sync(effect));
+        changes
     }
 
     /// Whether an effect changes a scope in which this entry has no replication position.
@@ -150,6 +144,49 @@ impl Tail {
         }
     }
 
+    /// A reader at a late frame whose time and position `is_early` accepts, or else at the same place. Little of the log is read to find
+    /// it, so its [state](Tail::state) is unknown. This reader must not have read anything.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub async fn skip(
+        &self,
+        server: &mut impl Disk,
+        head: Head,
+        is_early: impl Fn(u64, u64) -> bool,
+    ) -> Result<Self, DirectoryFault> {
+        /// How much of the log is searched first, and how closely the frame is found.
+        const STEP_BYTES: u64 = 64 * 1024;
+        let mut found = Self::at(self.snapshot, self.since, self.segment, self.position);
+        // A bisection finds the last segment that begins early.
+        let (mut last, mut end) = (head.segment, head.position);
+        while found.segment.number < last {
+            let name = Name {
+                number: last - (last - found.segment.number) / 2,
+                ..found.segment
+            };
+            let reader = FrameReader::open(server, name).await?;
+            let start = reader.position;
+            match reader.find_frame(server, start..start + 1).await? {
+                Some((time, position)) if is_early(time, position) => {
+                    (found.segment, found.position) = (name, start);
+                }
+                Some(_) | None => (last, end) = (name.number - 1, start),
+            }
+        }
+        // The wanted time is usually recent, so the search within the segment goes back from its end in growing steps.
+        let (reader, mut step) = (FrameReader::open(server, found.segment).await?, STEP_BYTES);
+        while found.position + STEP_BYTES < end {
+            let middle = found.position.midpoint(end).max(end.saturating_sub(step));
+            step = step.saturating_mul(2);
+            match reader.find_frame(server, middle..end).await? {
+                Some((time, position)) if is_early(time, position) => found.position = position,
+                Some(_) | None => end = middle,
+            }
+        }
+        Ok(found)
+    }
+
     /// Another reader at the same place, which knows the scopes without reading the whole snapshot. This one must not have read anything.
     ///
     /// # Errors
@@ -225,11 +262,12 @@ impl Tail {
                 && goes_on
                 && let Some(frame) = reader.next(server).await?
             {
-                let (time, mut position, state) = (frame.time(), frame.position, &mut self.state);
+                let (time, mut positions, state) =
+                    (frame.time(), Positions::of(&frame), &mut self.state);
                 let read = self.joiner.read_items(frame.entries, |item| {
                     let mut before = None;
                     if let Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests)) = item {
-                        let notes = state.notes();
+                        let (notes, position) = (state.notes(), positions.take(&requests).start);
                         goes_on = goes_on
                             && visit(Step::Entry(Logged {
                                 time,
@@ -237,7 +275,6 @@ impl Tail {
                                 requests,
                                 notes,
                             }));
-                        position += 1;
                     } else if let Item::Note(Note::All(_) | Note::One(..)) = item {
                         before = Some(state.copies().cloned().unwrap_or_default());
                     }

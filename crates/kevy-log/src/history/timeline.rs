@@ -1,7 +1,9 @@
 //! Scans all segments to find the time ranges that can be restored, and the log position of a requested restore point.
 //!
-//! The position of an entry is that of its frame, plus the number of entries with writes before it in that frame.
+//! The position of a command, transaction or script is that of its frame, plus the number of those before it in that frame. A restore
+//! takes an entry whole or not at all, so it stops before the entry that has the requested position.
 
+use super::changes::Positions;
 use super::reader::FrameReader;
 use super::{Form, Listing, Name};
 use crate::pieces::Joiner;
@@ -214,8 +216,8 @@ impl Scan {
             && let Some(frame) = reader.next(disk).await?
         {
             self.pass_frame(&frame);
-            let (mut position, mut is_loading, mut flushes) =
-                (frame.position, self.is_loading, false);
+            let (mut positions, mut is_loading, mut flushes) =
+                (Positions::of(&frame), self.is_loading, false);
             // `is_partial` is set if the requested position lies within the load of a snapshot.
             let (time, mut is_partial) = (frame.time(), false);
             let mut joiner = std::mem::take(&mut self.joiner);
@@ -225,6 +227,7 @@ impl Scan {
                 } else if let Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests)) =
                     &item
                 {
+                    let position = self.enter_entry(positions.take(requests));
                     self.pass_records(position, time);
                     self.active_at = time;
                     if let Some(visit) = &mut visit {
@@ -240,7 +243,6 @@ impl Scan {
                             is_loading = effect.at(3) == LOAD_LABELS[0];
                         }
                     });
-                    position += 1;
                 }
                 Ok(())
             });
@@ -256,6 +258,19 @@ impl Scan {
         let tear = reader.tear.filter(|fault| *fault != FrameFault::Short);
         self.timeline.torn_tail = tear.map(|fault| reader.fault(LoadReason::Damaged(fault)));
         Ok(())
+    }
+
+    /// Moves a restore point among the `positions` of the next entry to the first of them, and returns that.
+    fn enter_entry(&mut self, positions: std::ops::Range<u64>) -> u64 {
+        if let Some(Moment::Before(wanted)) = &mut self.moment
+            && positions.contains(wanted)
+        {
+            *wanted = positions.start;
+            for cut in &mut self.timeline.cuts {
+                cut.before = positions.start;
+            }
+        }
+        positions.start
     }
 
     fn take_note(&mut self, note: Note) {

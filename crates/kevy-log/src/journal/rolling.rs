@@ -39,6 +39,12 @@ impl Journal {
         self.spare != Spare::None
     }
 
+    /// The position at which the segment of the next entry begins.
+    #[inline]
+    pub fn open_segment_start(&self) -> u64 {
+        self.writer.open_segment_start()
+    }
+
     fn segment_length(&self) -> u64 {
         self.writer.end() - self.writer.segment_start()
     }

@@ -10,7 +10,8 @@ use bytes::{Bytes, BytesMut};
 use kevy_elect::scope::{ScopeIndex, ScopeTable};
 use kevy_log::{BacklogReader, DiskOperation, DiskResult, DiskTask, Journal};
 use kevy_proto::domain::Position;
-use kevy_proto::log::{Requests, SCOPED, Scoped, push_encoded_effects, push_request, split_effect};
+use kevy_proto::log::units::push_selected_units;
+use kevy_proto::log::{SCOPED, Scoped, push_request, split_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::UnixMillis;
 use kevy_replicate::Ageing;
@@ -73,17 +74,17 @@ fn select(table: &ScopeTable, scope: ScopeIndex, entry: &Bytes) -> Bytes {
     if let Some(requests) = entries_of(entry).next() {
         requests.for_each(|effect| has_others |= scope_of(table, effect) != Some(scope));
         if has_others {
-            let (mut count, mut effects) = (0, BytesMut::new());
-            requests.walk(|effect, encoded| {
+            let key = stem(table, scope);
+            push_selected_units(&mut selected, &requests, key, |effect, encoded, out| {
                 if scope_of(table, effect) == Some(scope) {
-                    effects.extend_from_slice(encoded);
-                    count += 1;
+                    out.extend_from_slice(encoded);
                 } else if let Some(narrowed) = narrow(table, scope, effect) {
-                    push_request(&mut effects, narrowed.args());
-                    count += 1;
+                    push_request(out, narrowed.args());
+                } else {
+                    return false;
                 }
+                true
             });
-            push_encoded_effects(&mut selected, &Requests::encoded(count, &effects));
             return selected.freeze();
         }
     }

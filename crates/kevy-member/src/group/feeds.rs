@@ -8,6 +8,7 @@ use super::table::shapes;
 use crate::keys::stem;
 use bytes::Bytes;
 use kevy_elect::scope::{ScopeIndex, ScopeTable};
+use kevy_log::clients::Streams;
 use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::log::{Requests, Scoped, key_of_effect};
 use kevy_proto::resp::Args;
@@ -28,6 +29,8 @@ pub struct Feeds {
     /// For each scope, how many followers are within `min_replicas_max_lag_ms`.
     good: Box<[AtomicUsize]>,
     has_news: AtomicBool,
+    sends_full_sync: AtomicBool,
+    has_new_followers: AtomicBool,
     /// Some scope has a [`Doubt`].
     has_doubts: AtomicBool,
     definitions: Definitions,
@@ -147,6 +150,8 @@ impl Feeds {
             }),
             good: table.iter().map(|_| AtomicUsize::new(0)).collect(),
             has_news: AtomicBool::new(false),
+            sends_full_sync: AtomicBool::new(false),
+            has_new_followers: AtomicBool::new(false),
             has_doubts: AtomicBool::new(false),
             definitions: Definitions::default(),
             table,
@@ -183,6 +188,29 @@ impl Feeds {
                     u128::from(scoped.selects(stem(&self.table, scope))) << scope.index();
             }
         }
+    }
+
+    /// The streams that get an entry with these changes.
+    pub fn streams(&self, changed: Changed) -> Streams<'_> {
+        let mut scopes = self.table.iter().map(|(scope, _)| scope);
+        let first = scopes.find(|scope| changed.contains(*scope));
+        Streams {
+            scopes: changed.all,
+            key: first.map_or(&[], |scope| stem(&self.table, scope)),
+        }
+    }
+
+    /// Notes that this member has begun or ceased to send full syncs.
+    pub(super) fn note_full_syncs(&self, is_sending: bool) {
+        self.sends_full_sync.store(is_sending, Ordering::SeqCst);
+        self.has_new_followers.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether a follower may lack the entries that were logged before the next one. Call it under the log's lock, for each entry.
+    pub fn poll_new_followers(&self) -> bool {
+        self.sends_full_sync.load(Ordering::SeqCst)
+            || (self.has_new_followers.load(Ordering::SeqCst)
+                && self.has_new_followers.swap(false, Ordering::SeqCst))
     }
 
     /// Assigns the next log entry a position in each changed scope. Call it under the log's lock. `append` logs these positions and the

@@ -26,6 +26,8 @@ pub(crate) struct Forwarded {
     /// Whether this is another member's forwarding connection. Its requests are forwarded again only if their scope has
     /// moved away from this member.
     pub(crate) is_link: bool,
+    /// The address of the client whose commands another member forwards over this connection.
+    pub(crate) origin: Option<Box<str>>,
     /// Some request of the session was forwarded.
     pub(crate) has_sent: bool,
     /// The connection on which forwarded requests await their replies, and the number of those requests.

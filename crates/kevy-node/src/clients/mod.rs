@@ -1,8 +1,10 @@
 //! The sessions of a shard, and everything that adds to their output besides their own requests: published messages, invalidations,
 //! lines for monitors, replies of blocking commands.
 
+mod applications;
 mod blocking;
 mod changes;
+pub(crate) mod filter;
 mod forwarded;
 mod limits;
 mod mail;
@@ -26,6 +28,7 @@ pub(crate) mod tracking;
 use crate::base::{ConnectionKind, Env, Peer, Slot};
 use crate::metrics::Metrics;
 
+use applications::Applications;
 use blocking::Blocking;
 pub(crate) use blocking::UNBLOCKED;
 use crossbeam_utils::CachePadded;
@@ -34,6 +37,7 @@ pub(crate) use forwarded::{Hop, WrittenAt};
 use hashbrown::HashMap;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Limits, RespVersion};
+use kevy_proto::time::Instant;
 pub(crate) use mail::Mail;
 use mail::Post;
 use mailboxes::Mailboxes;
@@ -48,11 +52,11 @@ pub(crate) use queue::{Queue, Queued};
 use relay::Relay;
 pub(crate) use reply_order::ReplyOrder;
 pub(crate) use session::{
-    AskingRequest, Client, RedisVersion, ReplyMode, Selection, Session, State, WaitingRequest,
+    AskingRequest, RedisVersion, ReplyMode, Selection, Session, State, WaitingRequest,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use subscriptions::Subscriptions;
 use subscriptions::directory::Directory;
 pub(crate) use subscriptions::{Publication, Topic};
@@ -93,6 +97,9 @@ pub(crate) struct SharedClients {
     tracking: AtomicUsize,
     /// Whether published messages must be relayed to replicas.
     is_relaying: CachePadded<AtomicBool>,
+    applications: parking_lot::Mutex<Applications>,
+    /// How many clients have got a number for the log.
+    logged_clients: AtomicU64,
 }
 
 impl SharedClients {
@@ -105,6 +112,8 @@ impl SharedClients {
             redirects: Redirects::new(shards).into(),
             tracking: AtomicUsize::new(0),
             is_relaying: CachePadded::default(),
+            applications: parking_lot::Mutex::default(),
+            logged_clients: AtomicU64::new(0),
         }
     }
 }
@@ -128,6 +137,8 @@ pub(crate) struct Clients {
     broadcasts: Broadcasts,
     post: Post,
     moving: Moving,
+    /// When the load of the sessions was last added to that of their applications.
+    load_counted_at: Instant,
     relay: Relay,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,
@@ -192,6 +203,7 @@ impl Clients {
             broadcasts: Broadcasts::default(),
             post: Post::default(),
             moving: Moving::default(),
+            load_counted_at: Instant::default(),
             relay: Relay::default(),
             resumed: VecDeque::new(),
             leftovers: Vec::new(),
@@ -262,6 +274,7 @@ impl Clients {
         metrics: &mut Metrics,
         session: &mut Session,
     ) {
+        self.count_load_of(env, session);
         self.unsubscribe_all(env, session);
         self.unwatch_all(env, session);
         self.stop_tracking(env, metrics, session);

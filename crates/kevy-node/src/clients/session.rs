@@ -1,5 +1,6 @@
 //! The state of one client connection: unprocessed input, ordered replies and client attributes.
 
+use super::applications::Load;
 use super::blocking::Blocked;
 use super::forwarded::Forwarded;
 use super::queue::Queue;
@@ -14,6 +15,7 @@ use kevy_proto::resp::{Args, Decoder, Limits, RequestBuffer, RespVersion};
 use kevy_proto::time::{Instant, Now};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// One client connection.
 #[derive(Debug)]
@@ -109,7 +111,8 @@ pub struct Session {
 }
 
 /// The attributes that a client has set, and its statistics.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Client {
     /// The name from `CLIENT SETNAME` or `HELLO .. SETNAME`; empty if none was set.
     pub name: Vec<u8>,
@@ -133,6 +136,19 @@ pub struct Client {
     pub last_request: Instant,
     /// Requests executed.
     pub requests: u64,
+    /// How long they took.
+    pub(crate) time: Duration,
+    /// The bytes that the client has sent, and those that it was sent.
+    pub(crate) input_bytes: u64,
+    pub(crate) output_bytes: u64,
+    /// The part of these figures that the load of its application includes.
+    pub(super) counted: Load,
+    /// The client as the log names it. It is made for the first write, and again when its details have changed.
+    pub(super) logged: Option<Arc<kevy_log::clients::Client>>,
+    /// The number of its next unit in the log.
+    pub(super) next_unit: u32,
+    /// `CLIENT CAPA redirect`.
+    pub(crate) knows_redirects: bool,
     /// Full name of its last command (`config|get`).
     pub last_command: &'static str,
     /// The size of the running `CLIENT LIST` or `CLIENT INFO` request, for the client's own line.
@@ -307,14 +323,16 @@ impl Session {
         (self.selection.database, &self.peer.address)
     }
 
+    /// The client's address without its port. On another member's link, it is that of the client whose commands are forwarded.
+    pub(crate) fn host(&self) -> &str {
+        let address = (self.forwarded.origin.as_deref()).unwrap_or(&self.peer.address);
+        let host = address.rsplit_once(':').map(|(host, _)| host);
+        host.unwrap_or_default().trim_matches(['[', ']'])
+    }
+
     /// The client-facing host and port that a replica has announced.
     pub(crate) fn replica_address(&self) -> (String, u16) {
-        let peer = self
-            .peer
-            .address
-            .rsplit_once(':')
-            .map_or("", |(host, _)| host);
-        let host = self.sync.host.as_deref().unwrap_or(peer);
+        let host = self.sync.host.as_deref().unwrap_or(self.host());
         (host.trim_matches(['[', ']']).into(), self.sync.port)
     }
 
@@ -420,9 +438,30 @@ impl Client {
             since: now,
             last_request: now.monotonic,
             requests: 0,
+            time: Duration::ZERO,
+            input_bytes: 0,
+            output_bytes: 0,
+            counted: Load::default(),
+            logged: None,
+            next_unit: 0,
+            knows_redirects: false,
             last_command: "NULL",
             asks: None,
         }
+    }
+
+    /// Reserves `count` numbers for the client's units in the log, and returns the first.
+    #[inline]
+    pub(crate) fn take_unit_numbers(&mut self, count: u32) -> u32 {
+        let next = self.next_unit.wrapping_add(count);
+        std::mem::replace(&mut self.next_unit, next)
+    }
+
+    /// Restores what `RESET` restores.
+    pub(crate) fn reset(&mut self) {
+        (self.version, self.reply_mode) = (RespVersion::V2, ReplyMode::On);
+        (self.no_evict, self.no_touch, self.readonly) = (false, false, false);
+        self.name = Vec::new();
     }
 }
 

@@ -11,11 +11,12 @@ use crate::store::{COMMIT_BUFFERS, Stores};
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
 use kevy_log::DiskFault;
+use kevy_log::clients::ClientTable;
 use kevy_log::commit_groups::Closed;
 use kevy_member::group::{Changed, Written};
 use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Requests, push_encoded_effects};
+use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -126,6 +127,10 @@ impl Log {
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let (commit_group, is_own) = (closed.commit_group(), !closed.is_empty());
+        if is_own {
+            let streams = stores.feeds().map(|feeds| feeds.streams(scopes));
+            closed.name_clients(self.client_table(stores), streams.unwrap_or_default());
+        }
         if let Some(feeds) = stores.feeds().filter(|_| !closed.is_empty()) {
             let mut entry = Bytes::new();
             let (written, wakes) = feeds.log(scopes, |note| {
@@ -162,6 +167,16 @@ impl Log {
                 Some(_) | None => unsettled.ages.push_back((now, end)),
             }
         }
+    }
+
+    /// The table of clients, prepared for the next entry.
+    #[inline]
+    fn client_table(&mut self, stores: &Stores) -> &mut ClientTable {
+        if stores.feeds().is_some_and(|it| it.poll_new_followers()) {
+            self.clients.end_window();
+        }
+        (self.clients).advance(self.journal.open_segment_start(), self.journal.end());
+        &mut self.clients
     }
 
     /// Appends the writes of a closed commit group to the log as one entry, and returns that entry.
@@ -207,8 +222,12 @@ impl Log {
         entries: impl Iterator<Item = (&'a Bytes, Requests<'a>)>,
     ) -> u64 {
         for (payload, requests) in entries {
-            self.begin_entry(payload.len());
-            self.append(env, |out| push_encoded_effects(out, &requests));
+            if let Some(entry) = self.client_table(stores).complete(&requests) {
+                self.append_entry(env, &entry);
+            } else {
+                self.begin_entry(payload.len());
+                self.append(env, |out| push_encoded_effects(out, &requests));
+            }
         }
         self.hasten_received();
         self.close_with_direct(env, stores)
@@ -224,7 +243,7 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs replicated writes to a scope (a key prefix with its own writer) unchanged. Returns the commit group that must be
+    /// Logs replicated writes to a scope (a key prefix with its own writer). Returns the commit group that must be
     /// durable before their keys are read, and the backlog offset of the last.
     pub(crate) fn log_records(
         &mut self,
@@ -235,8 +254,13 @@ impl Log {
     ) -> (u64, Option<u64>) {
         for (position, entry) in records {
             self.append_note(env, &Note::Records(vec![(shape, *position)]));
-            self.append_entry(env, entry);
-            self.stream(env, entry.clone(), Written::default());
+            let completed = match Entries::of(entry).next() {
+                Some(Ok(Entry::Effects(requests))) => self.client_table(stores).complete(&requests),
+                _ => None,
+            };
+            let entry = completed.map_or_else(|| entry.clone(), BytesMut::freeze);
+            self.append_entry(env, &entry);
+            self.stream(env, entry, Written::default());
         }
         self.hasten_received();
         let offset = self.backlog_offset();

@@ -13,6 +13,7 @@ use super::syncs::Syncs;
 use crate::base::Env;
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
+use kevy_log::clients::ClientTable;
 use kevy_log::{
     Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalEvent, ShardImage, SyncPolicy,
 };
@@ -30,6 +31,7 @@ const HELD_BYTES: u64 = 256 * 1024 * 1024;
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Log {
     pub(super) journal: Journal,
+    pub(super) clients: ClientTable,
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
@@ -83,6 +85,8 @@ impl Log {
         journal.set_fewest_zeros(env.tuning().fewest_zeros);
         let fsync = env.settings().persistence.fsync();
         let mut opened = Self {
+            // The clock is above the windows of an earlier log, each of which took more than a nanosecond.
+            clients: ClientTable::new(journal.config().run as u32, env.now().monotonic.nanos),
             journal,
             snapshots: SnapshotControl::new(env.now()),
             reloads: VecDeque::new(),
@@ -149,6 +153,11 @@ impl Log {
 
     pub(crate) fn end(&self) -> u64 {
         self.journal.end()
+    }
+
+    /// Makes the next entries repeat the details of their clients, for a replica that lacks the earlier ones.
+    pub(crate) fn repeat_clients(&mut self) {
+        self.clients.end_window();
     }
 
     /// Asks for a sync, whatever the policy says.

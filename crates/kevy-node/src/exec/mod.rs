@@ -25,7 +25,7 @@ pub(crate) use batch::{Sorter, Target};
 pub use control::message::Message;
 pub(crate) use control::outbox::Outbox;
 pub(crate) use control::query;
-pub(crate) use control::query::{Answer, ClientFilter, Query};
+pub(crate) use control::query::{Answer, Query};
 pub use control::restart::Restart;
 pub(crate) use control::shared::Shared;
 pub(crate) use control::summary::Summary;

@@ -119,6 +119,7 @@ impl Shard {
     fn begin_input(&mut self, session: &mut Session) {
         session.routed_requests = session.client.requests;
         self.metrics.start_stopwatch(&self.env);
+        self.metrics.take_time();
         if !self.exec.is_serving_while_busy {
             self.stores.release();
             self.advance_time_to(self.metrics.last_reading());
@@ -134,6 +135,7 @@ impl Shard {
         if self.metrics.has_unsettled() {
             self.metrics.settle_stopwatch(&self.env);
         }
+        session.client.time += self.metrics.take_time();
     }
 
     /// Updates the routing statistics of `INFO` with the session's requests that ran outside a batch and are not counted yet.
@@ -212,6 +214,7 @@ impl Shard {
             if std::mem::take(&mut unit.reply_limit).is_exceeded && wants_reply {
                 session.overflow();
             }
+            self.set_session_as_sender(unit, session, session.client.last_command, None);
             self.end_unit(unit, &mut session.dependencies);
         }
         if session.has_job {

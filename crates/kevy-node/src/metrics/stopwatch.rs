@@ -48,6 +48,8 @@ pub(crate) struct Stopwatch {
     script_began: Option<Instant>,
     /// The start of the running command, while `HOTKEYS` counts it.
     lap: Option<Lap>,
+    /// The time of the commands that were measured since [`Metrics::take_time`].
+    time: Duration,
 }
 
 /// The start of a client's command. Unlike the last clock reading, it stays while a script calls other commands.
@@ -70,6 +72,18 @@ impl Metrics {
     #[inline]
     pub(crate) fn last_reading(&self) -> Instant {
         self.stopwatch.mark
+    }
+
+    /// The time of the commands that were measured since the last call, which the caller adds to that of their client.
+    #[inline]
+    pub(crate) fn take_time(&mut self) -> Duration {
+        std::mem::take(&mut self.stopwatch.time)
+    }
+
+    /// Puts back the result of [`Metrics::take_time`], after other clients' commands have run in between.
+    #[inline]
+    pub(crate) fn set_time(&mut self, time: Duration) {
+        self.stopwatch.time = time;
     }
 
     /// The running command, by its number in the command table.
@@ -163,6 +177,7 @@ impl Metrics {
         if count == 0 {
             return None;
         }
+        self.stopwatch.time += elapsed;
         let share = elapsed / count as u32;
         let mut unsettled = std::mem::take(&mut self.stopwatch.unsettled);
         let mut took = (count == 1).then_some(elapsed);

@@ -80,6 +80,7 @@ impl Replication {
             } else {
                 Purpose::PlainReplicas
             };
+            cx.log.repeat_clients();
             let walk = begin(cx, transfer.view().map(|view| view.shard), purpose);
             // A server without its log is expected to leave the disk alone.
             if !std::mem::take(&mut self.unsent.has_failed) && cx.env.settings().persistence.aof {

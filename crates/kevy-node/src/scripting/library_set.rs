@@ -103,6 +103,11 @@ impl LibrarySet {
         (self.0.libraries.iter()).map(|(name, library)| (name, &library.code[..]))
     }
 
+    /// The names of all functions, in lower case.
+    pub fn functions(&self) -> impl Iterator<Item = &str> {
+        self.0.libraries.function_names()
+    }
+
     /// The requests that load all libraries.
     pub fn requests(&mut self) -> Vec<RequestBuffer> {
         self.0.library_effects()

@@ -3,8 +3,9 @@
 use super::Shard;
 use crate::base::{Caller, Env, Slot};
 use crate::clients::Session;
+use crate::clients::filter::ClientFilter;
 use crate::durability::SaveKind;
-use crate::exec::{Answer, ClientFilter, Query, Summary};
+use crate::exec::{Answer, Query, Summary};
 use crate::scopes::{STARTING, ScopeRequest, Scoping};
 use crate::store::ScopeSet;
 use bytes::Bytes;
@@ -21,7 +22,12 @@ impl Shard {
             self.prepare_answer(matches!(query, Query::Summary { .. }));
         }
         let answer = match query {
-            Query::Summary { histograms } => Answer::Summary(self.summary_with(histograms)),
+            Query::Summary { in_detail } => {
+                if in_detail {
+                    self.clients.count_load(&self.env);
+                }
+                Answer::Summary(self.summary_with(in_detail))
+            }
             Query::Clients(filter) => Answer::Clients(self.client_lines(&filter)),
             Query::Kill(filter) => Answer::Count(self.kill(&filter)),
             Query::Unblock(connection, with_error) => {
@@ -220,14 +226,15 @@ impl Shard {
     }
 
     fn sessions_of(&self, filter: &ClientFilter) -> impl Iterator<Item = &Session> {
-        let ids: BTreeSet<_> = filter.ids.iter().copied().map(ConnectionId).collect();
+        let ids = filter.ids().unwrap_or_default().iter();
+        let ids: BTreeSet<_> = ids.copied().map(ConnectionId).collect();
         let named = ids
             .into_iter()
             .filter_map(|id| self.clients.find_session(id));
         let all = self
             .clients
             .sessions()
-            .take_while(|_| filter.ids.is_empty());
+            .take_while(|_| filter.ids().is_none());
         all.chain(named)
             .filter(|session| filter.suits(session, self.env.now().monotonic))
     }

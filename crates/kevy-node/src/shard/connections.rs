@@ -222,6 +222,7 @@ impl Shard {
             return;
         };
         self.metrics.stats().count_read(bytes.len());
+        session.client.input_bytes += bytes.len() as u64;
         (session.may_batch, session.handed_back) = (true, None);
         (session.has_passed_barrier, session.heard_at) = (false, self.env.now().monotonic);
         if !session.input.is_empty() {
@@ -270,6 +271,7 @@ impl Shard {
         if session.sync.is_sending || session.sync.is_replica {
             self.metrics.stats().replicated_output_bytes += count as u64;
         }
+        session.client.output_bytes += count as u64;
         session.replies.consume(count);
         session.awaits_writable = !session.replies.sendable().is_empty();
         if session.is_drained() {

@@ -23,6 +23,7 @@ impl Shard {
         self.follow_finished_shards();
         self.durability.look_again();
         self.clients.sample_buffers();
+        self.clients.count_load_if_due(&self.env);
         for slot in self.clients.idle_clients(&self.env) {
             self.close(slot);
         }

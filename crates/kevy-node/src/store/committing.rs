@@ -107,6 +107,11 @@ impl Stores {
         owner
     }
 
+    /// Whether some of the uncommitted writes involve several stores.
+    pub(crate) fn has_barriers(&self) -> bool {
+        self.committing.barriers > 0
+    }
+
     fn next_barrier(&mut self) -> u64 {
         self.committing.barriers += 1;
         self.committing.barriers - 1

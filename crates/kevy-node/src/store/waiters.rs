@@ -20,6 +20,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct BlockedRequest {
     pub(crate) connection: ConnectionId,
+    /// The client and the unit under which the request's writes are logged.
+    pub(crate) client: Arc<kevy_log::clients::Client>,
+    pub(crate) unit_number: u32,
     /// The shard of the session, which does not move while it waits.
     pub(crate) home: ShardId,
     pub(crate) command: &'static Command,

@@ -38,11 +38,41 @@ pub(super) struct Definitions {
     changed: BTreeMap<Name, Changed>,
 }
 
-/// The requests that give a definition its old form, and the request that would create it as it is now.
+/// The transaction that gives some definitions their old form.
+#[derive(Default)]
 pub(super) struct Reversal {
-    pub(super) name: Name,
+    pub(super) names: Vec<Name>,
+    /// The first `removals` of them remove the definitions that exist.
     pub(super) requests: Vec<RequestBuffer>,
-    pub(super) replaced: Option<RequestBuffer>,
+    pub(super) removals: usize,
+    /// The requests that would create the definitions as they are now.
+    pub(super) replaced: Vec<(Name, RequestBuffer)>,
+}
+
+impl Reversal {
+    fn new(names: Vec<Name>, present: &Texts, wanted: &Texts) -> Self {
+        let replaced: Vec<_> = (names.iter())
+            .filter_map(|name| Some((name.clone(), present.get(name)?.clone())))
+            .collect();
+        let removals = replaced.iter().map(|(name, text)| match name.0 {
+            Kind::Library => RequestBuffer::from_slices([&b"FUNCTION"[..], b"DELETE", &name.1]),
+            Kind::Dictionary | Kind::Index | Kind::Alias => removal_of(text.args()),
+        });
+        let creations = names.iter().filter_map(|name| wanted.get(name).cloned());
+        Self {
+            requests: removals.chain(creations).collect(),
+            removals: replaced.len(),
+            names,
+            replaced,
+        }
+    }
+}
+
+/// The functions of a library, in lower case, from the request that loads it.
+fn functions_of(text: Option<&RequestBuffer>) -> BTreeSet<String> {
+    let mut library = LibrarySet::default();
+    _ = text.map(|text| library.apply(text.args()));
+    library.functions().map(String::from).collect()
 }
 
 impl fmt::Display for Name {
@@ -135,58 +165,74 @@ impl Definitions {
             .for_each(|changed| changed.is_written = true);
     }
 
-    /// The definitions that differ from their old form, each with whether it was changed again since the mistake.
-    pub(super) fn differing(&self) -> Vec<(Name, bool)> {
-        let texts = self.texts();
+    /// What brings the old definitions back, in order, and the definitions that stay. Those were changed again and `replaces` is not set,
+    /// or they are libraries that share a function with one that stays.
+    pub(super) fn reverse(&self, replaces: bool) -> (Vec<Reversal>, Vec<Name>) {
+        let mut texts = self.texts();
         let differing = (self.changed.iter())
             .filter(|(name, changed)| !is_same(changed.old.as_ref(), texts.get(name)));
-        differing
-            .map(|(name, changed)| (name.clone(), changed.is_written))
-            .collect()
-    }
-
-    /// What brings the old definitions back, in order. Those that were changed again are left out, unless `replaces` is set.
-    pub(super) fn reverse(mut self, replaces: bool) -> Vec<Reversal> {
-        let mut wanted = self.texts();
-        let mut names: BTreeSet<_> = wanted.keys().cloned().collect();
-        for (name, changed) in self
-            .changed
-            .iter()
-            .filter(|(_, changed)| replaces || !changed.is_written)
-        {
-            wanted.remove(name);
-            wanted.extend(changed.old.clone().map(|old| (name.clone(), old)));
-            names.insert(name.clone());
-        }
-        // Dropping an index removes its aliases too, so each step is tried here, and the next is compared with its outcome.
-        let (mut reversals, mut texts) = (Vec::new(), self.texts());
-        for name in names {
-            let (present, old) = (texts.get(&name).cloned(), wanted.remove(&name));
-            if is_same(present.as_ref(), old.as_ref()) {
+        let (mut wanted, mut left, mut libraries) = (texts.clone(), Vec::new(), Vec::new());
+        for (name, changed) in differing {
+            if changed.is_written && !replaces {
+                left.push(name.clone());
                 continue;
             }
-            let removal = match (name.0, &present) {
-                (Kind::Library, _) if old.is_none() => Some(RequestBuffer::from_slices([
-                    &b"FUNCTION"[..],
-                    b"DELETE",
-                    &name.1,
-                ])),
-                (Kind::Library, _) | (_, None) => None,
-                (_, Some(present)) => Some(removal_of(present.args())),
-            };
-            let requests: Vec<_> = removal.into_iter().chain(old).collect();
-            let is_possible = requests
-                .iter()
-                .all(|request| self.run(request.args()).is_ok());
-            texts = self.texts();
-            if is_possible || self.changed.contains_key(&name) {
-                reversals.push(Reversal {
-                    name,
-                    requests,
-                    replaced: present,
-                });
-            }
+            libraries.extend((name.0 == Kind::Library).then(|| name.clone()));
+            wanted.remove(name);
+            wanted.extend(changed.old.clone().map(|old| (name.clone(), old)));
         }
-        reversals
+        self.hold_libraries(&texts, &mut libraries, &mut left);
+        // A function may have moved between the libraries, so all are removed before any is loaded.
+        let mut reversals = Vec::from_iter(
+            (!libraries.is_empty()).then(|| Reversal::new(libraries, &texts, &wanted)),
+        );
+
+        // Dropping an index removes its aliases too, so each step is tried here, and the next is compared with its outcome.
+        let names = texts
+            .keys()
+            .chain(wanted.keys())
+            .filter(|name| name.0 != Kind::Library);
+        let (names, mut trial): (BTreeSet<_>, _) = (names.cloned().collect(), Self::new());
+        for name in &names {
+            _ = texts.get(name).map(|text| trial.run(text.args()));
+        }
+        for name in names {
+            if is_same(texts.get(&name), wanted.get(&name)) {
+                continue;
+            }
+            let (is_changed, reversal) = (
+                self.changed.contains_key(&name),
+                Reversal::new(vec![name], &texts, &wanted),
+            );
+            let is_possible =
+                (reversal.requests.iter()).all(|request| trial.run(request.args()).is_ok());
+            texts = trial.texts();
+            reversals.extend((is_possible || is_changed).then_some(reversal));
+        }
+        (reversals, left)
+    }
+
+    /// Moves each of the `reversed` libraries to `left` if its old form cannot be loaded beside the libraries that stay, or if it has a
+    /// function now that one of those had before.
+    fn hold_libraries(&self, texts: &Texts, reversed: &mut Vec<Name>, left: &mut Vec<Name>) {
+        let old = |name: &Name| functions_of(self.changed.get(name).and_then(|it| it.old.as_ref()));
+        while !reversed.is_empty() {
+            let staying = (texts.iter())
+                .filter(|(name, _)| name.0 == Kind::Library && !reversed.contains(name));
+            let taken: BTreeSet<_> = staying
+                .flat_map(|(_, text)| functions_of(Some(text)))
+                .collect();
+            let moved: BTreeSet<_> = (left.iter().filter(|name| name.0 == Kind::Library))
+                .flat_map(old)
+                .collect();
+            let is_held = |name: &mut Name| {
+                !old(name).is_disjoint(&taken) || !functions_of(texts.get(name)).is_disjoint(&moved)
+            };
+            let held: Vec<_> = reversed.extract_if(.., is_held).collect();
+            if held.is_empty() {
+                return;
+            }
+            left.extend(held);
+        }
     }
 }

@@ -1,19 +1,23 @@
 //! What a key held before the mistake.
 
+use super::merge::Type;
 use crate::history::change::Change;
 use crate::import::Import;
+use bytes::BytesMut;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, ExpiryMode};
 use kevy_engine::rdb::payload;
-use kevy_engine::{Effects, Keyspace};
+use kevy_engine::{Context, Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
-use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use kevy_proto::resp::{
+    Args, Encoder, ErrorReply, Reply, ReplyDecoder, RequestBuffer, RespVersion,
+};
 use kevy_proto::time::Now;
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
 /// The name under which a single value is examined.
-const KEY: &[u8] = b"";
+pub(super) const KEY: &[u8] = b"";
 
 /// The time for all replays. As in a recovery, no delivery time of a stream may be later.
 pub(super) static NOW: LazyLock<Now> = LazyLock::new(|| Import::opener().now);
@@ -24,6 +28,8 @@ pub(super) struct OldValue {
     deadline: Option<i64>,
     has_field_deadlines: bool,
     pub(super) memory_bytes: usize,
+    /// It has a type that can be merged.
+    pub(super) is_collection: bool,
 }
 
 /// The time of writing, and what becomes of the deadlines that have passed by then. Both are in milliseconds.
@@ -50,7 +56,55 @@ pub(super) fn apply(keyspace: &mut Keyspace, effect: Args<'_>) -> Result<(), Err
     Replayer::default().apply_effect(keyspace, &mut Effects::off(), Effect::parse(effect)?, *NOW)
 }
 
+/// Runs a read in `keyspace`, and returns its reply.
+pub(super) fn query(keyspace: &mut Keyspace, database: u32, words: &[&[u8]]) -> Reply {
+    let (request, mut reply) = (
+        RequestBuffer::from_slices(words.iter().copied()),
+        BytesMut::new(),
+    );
+    let effect = Effect::parse(request.args()).expect("the command is known");
+    let encoder = Encoder::new(&mut reply, RespVersion::V2);
+    let ran = keyspace.in_database(database, |keyspace| {
+        Context::new(keyspace, encoder, &mut Effects::off(), *NOW).run(effect.command, effect.args)
+    });
+    let decoded = ran
+        .ok()
+        .and_then(|()| ReplyDecoder::new().decode(&reply).ok()?);
+    decoded.map_or(Reply::Null, |(reply, _)| reply)
+}
+
+/// Applies a command that is known to succeed.
+pub(super) fn run(keyspace: &mut Keyspace, words: &[&[u8]]) {
+    apply(
+        keyspace,
+        RequestBuffer::from_slices(words.iter().copied()).args(),
+    )
+    .expect("the command suits the value");
+}
+
+impl Clock {
+    /// What a deadline becomes. `None` if it has passed, and is not extended.
+    pub(super) fn revive(self, deadline: i64) -> Option<i64> {
+        if deadline > self.now {
+            return Some(deadline);
+        }
+        Some(self.now.saturating_add(self.extension?))
+    }
+}
+
 impl OldValue {
+    /// A keyspace with just this value, under the name [`KEY`].
+    pub(super) fn load(&self) -> Keyspace {
+        let mut keyspace = load(&self.payload);
+        if let Some(at) = self.deadline {
+            run(
+                &mut keyspace,
+                &[b"PEXPIREAT", KEY, at.to_string().as_bytes()],
+            );
+        }
+        keyspace
+    }
+
     /// The value of `entry` at `time`. `None` if it had expired by then.
     pub(super) fn of(entry: &Entry, time: u64) -> Option<Self> {
         let (time, deadline) = (time as i64, entry.deadline().map(|at| at.0));
@@ -65,6 +119,7 @@ impl OldValue {
             payload: payload::of(entry, time)?,
             deadline,
             memory_bytes: entry.memory_bytes(),
+            is_collection: Type::named(entry.type_name()).is_some(),
             has_field_deadlines: fields.any(|field| field.deadline.is_some()),
         })
     }
@@ -78,10 +133,7 @@ impl OldValue {
         let extended = clock
             .extension
             .map(|extension| clock.now.saturating_add(extension));
-        let deadline = match self.deadline {
-            Some(at) if at <= clock.now => extended?,
-            at => at.unwrap_or(0),
-        };
+        let deadline = self.deadline.map_or(Some(0), |at| clock.revive(at))?;
         if !self.has_field_deadlines {
             return Some(Revived {
                 payload: (&self.payload).into(),
@@ -124,9 +176,8 @@ impl OldValue {
 }
 
 /// A keyspace with just this value.
-fn load(payload: &[u8]) -> Keyspace {
-    let (mut keyspace, words) = (scratch_keyspace(0), [b"RESTORE", KEY, b"0", payload]);
-    apply(&mut keyspace, RequestBuffer::from_slices(words).args())
-        .expect("the payload was made here");
+pub(super) fn load(payload: &[u8]) -> Keyspace {
+    let mut keyspace = scratch_keyspace(0);
+    run(&mut keyspace, &[b"RESTORE", KEY, b"0", payload]);
     keyspace
 }

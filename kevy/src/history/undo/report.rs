@@ -1,13 +1,16 @@
 //! What `kevy undo` prints: its plan, and what it has done.
 
 use super::Undo;
+use super::moves::Key;
 use super::old_value::Clock;
 use super::survey::Survey;
-use super::targets::{Fate, Targets};
+use super::target::{Action, Fate};
+use super::targets::Targets;
 use super::writing::Writing;
 use crate::history::change::Word;
 use crate::history::{Outcome, fail};
 use crate::info::Info;
+use bytes::Bytes;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -16,6 +19,10 @@ use std::process::ExitCode;
 const EXIT_WRITTEN_AGAIN: u8 = 4;
 /// How many keys are named where more are of little use: in the question before writing, and for one failure.
 const NAMED_KEYS: usize = 20;
+
+const CONFLICTS: &str = "These elements were written again since, and keep their later values:";
+const HELD: &str =
+    "Left as it is, because data was moved between it and a key that stays or is not chosen:";
 
 /// Prints a line. A closed output must not stop the undo half-way.
 pub(super) fn say(line: impl Display) {
@@ -46,11 +53,37 @@ fn list(names: impl IntoIterator<Item = impl Display>, most: usize) {
     }
 }
 
-fn written_keys<'a>(targets: &'a Targets<'_>) -> impl Iterator<Item = String> + 'a {
-    let written = targets
-        .iter()
-        .filter(|(_, target)| target.fate == Fate::Written);
-    written.map(|((database, key), _)| format!("db{database} {}", Word(key)))
+/// Prints a heading and at most `most` of the names, unless there are none.
+fn section(heading: &str, names: impl IntoIterator<Item = impl Display>, most: usize) {
+    let mut names = names.into_iter().peekable();
+    if names.peek().is_some() {
+        say(heading);
+        list(names, most);
+    }
+}
+
+fn name_of((database, key): &Key) -> String {
+    format!("db{database} {}", Word(key))
+}
+
+/// The names of the keys that have this action.
+fn names<'a>(actions: &'a [(&Key, Action)], wanted: Action) -> impl Iterator<Item = String> + 'a {
+    let chosen = actions.iter().filter(move |(_, action)| *action == wanted);
+    chosen.map(|(key, _)| name_of(key))
+}
+
+/// The names of a key's elements, each after that of the key.
+fn element_names<'a>(
+    (key, elements): (&'a Key, &'a Vec<Bytes>),
+) -> impl Iterator<Item = String> + 'a {
+    (elements.iter()).map(|element| format!("{} {}", name_of(key), Word(element)))
+}
+
+/// Whether `--merge` could repair a key that stays.
+fn may_merge(flags: &Undo, targets: &mut Targets<'_>, actions: &[(&Key, Action)]) -> bool {
+    !flags.merge
+        && (actions.iter())
+            .any(|(key, action)| *action == Action::Stay && targets.get(key).is_collection)
 }
 
 /// Ends the list of effects, of which `listed` were printed.
@@ -78,6 +111,12 @@ pub(super) fn effects(survey: &Survey, listed: u64) {
         counted(total, "effect"),
         commands.join(", ")
     ));
+    let mut applications: Vec<_> = survey.applications.iter().collect();
+    applications.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+    let applications = applications
+        .iter()
+        .map(|(name, count)| format!("{} by {name}", counted(**count, "effect")));
+    list(applications, NAMED_KEYS);
     if survey.is_scoped && first == last {
         say(format_args!(
             "This covers only the scopes marked with +. The same command can have further entries for other scopes, which `kevy log` shows. Give a range to undo them all."
@@ -97,86 +136,200 @@ fn warn_of_memory(bytes: usize, server: &Info) {
     }
 }
 
-/// Prints what would be done now. Returns whether that is anything.
-pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock, server: &Info) -> bool {
-    let mut bytes = 0;
-    let [
-        mut restored,
-        mut removed,
-        mut expired,
-        mut undone,
-        mut written,
-    ] = [0; 5];
-    for (_, target) in targets.iter() {
-        written += u64::from(target.fate == Fate::Written);
-        match (target.fate, &target.old) {
-            (Fate::Undone | Fate::Superseded | Fate::Finished, _) => undone += 1,
-            (Fate::Written, _) if !flags.replace => {}
-            (_, Some(old)) if old.revive(clock).is_some() => {
-                (restored, bytes) = (restored + 1, bytes + old.memory_bytes);
+/// What would be done now.
+#[derive(Default)]
+struct Plan {
+    restored: u64,
+    removed: u64,
+    merged: u64,
+    expired: u64,
+    undone: u64,
+    /// About how much more memory the keys would take.
+    bytes: usize,
+    /// The keys that were written again, and would be overwritten.
+    overwritten: Vec<String>,
+    conflicts: Vec<String>,
+    /// The lists whose order cannot be told.
+    unordered: Vec<String>,
+}
+
+impl Plan {
+    fn add(&mut self, targets: &mut Targets<'_>, (key, action): (&Key, Action), clock: Clock) {
+        match action {
+            Action::Nothing => self.undone += 1,
+            Action::Stay | Action::Hold => {}
+            Action::Merge => {
+                let (merge, _) = targets.plan_merge(key, clock);
+                *if merge.steps.is_empty() {
+                    &mut self.undone
+                } else {
+                    &mut self.merged
+                } += 1;
+                self.conflicts
+                    .extend(element_names((key, &merge.conflicts)));
+                self.unordered
+                    .extend(merge.is_order_unsure.then(|| name_of(key)));
+                let old = targets.get(key).old.as_ref().filter(|_| merge.adds);
+                self.bytes += old.map_or(0, |old| old.memory_bytes);
             }
-            (_, old) => {
-                expired += u64::from(old.is_some());
-                removed += u64::from(target.may_exist);
+            Action::Restore => {
+                let target = targets.get(key);
+                self.overwritten
+                    .extend((target.fate == Fate::Written).then(|| name_of(key)));
+                if let Some(old) = target
+                    .old
+                    .as_ref()
+                    .filter(|old| old.revive(clock).is_some())
+                {
+                    (self.restored, self.bytes) =
+                        (self.restored + 1, self.bytes + old.memory_bytes);
+                } else {
+                    self.expired += u64::from(target.old.is_some());
+                    self.removed += u64::from(target.may_exist);
+                }
             }
         }
     }
-    let definitions = targets
-        .definitions
-        .iter()
-        .flat_map(super::definitions::Definitions::differing);
-    let (left, reversed): (Vec<_>, Vec<_>) =
-        definitions.partition(|(_, is_written)| *is_written && !flags.replace);
+}
+
+/// Prints what would be done now. Returns whether that is anything.
+pub(super) fn plan(
+    flags: &Undo,
+    (targets, groups): (&mut Targets<'_>, &[Vec<Key>]),
+    clock: Clock,
+    server: &Info,
+) -> bool {
+    let (mut plan, actions) = (
+        Plan::default(),
+        targets.all_actions(groups, flags.replace, clock),
+    );
+    actions.iter().for_each(|it| plan.add(targets, *it, clock));
+    let (reversals, left) = (targets.definitions.as_ref())
+        .map(|it| it.reverse(flags.replace))
+        .unwrap_or_default();
+    let merged = flags.merge.then(|| format!(", merge {}", plan.merged));
     say(format_args!(
-        "Plan: restore {}, and remove {removed}.",
-        counted(restored, "key")
+        "Plan: restore {}{}, and remove {}.",
+        counted(plan.restored, "key"),
+        merged.unwrap_or_default(),
+        plan.removed
     ));
-    if !reversed.is_empty() {
-        say("These definitions get their old form:");
-        list(reversed.iter().map(|(name, _)| name), usize::MAX);
-    }
-    say_keys("Already undone", undone);
-    say_keys("Expired by now, unless you give --extend", expired);
-    warn_of_memory(bytes, server);
+    section(
+        "These definitions get their old form:",
+        reversals.iter().flat_map(|it| &it.names),
+        usize::MAX,
+    );
+    say_keys("Already undone", plan.undone);
+    say_keys("Expired by now, unless you give --extend", plan.expired);
+    warn_of_memory(plan.bytes, server);
     if targets.has_gap {
         say(
             "This server's copy was replaced or dropped later, as by a full sync or a move, so its keys count as written again. Another member's history may show more.",
         );
     }
+    section(
+        "The order of these lists cannot be told. Their old elements come back together, at one end:",
+        &plan.unordered,
+        usize::MAX,
+    );
+    section(
+        "Written again since, and overwritten:",
+        &plan.overwritten,
+        usize::MAX,
+    );
     // The outcome names all that stays, so a run without a question needs no list here.
-    if written + left.len() as u64 > 0 && (flags.dry_run || flags.replace || !flags.yes) {
-        let fate = if flags.replace {
-            "overwritten"
+    if flags.dry_run || !flags.yes {
+        let most = if flags.dry_run {
+            usize::MAX
         } else {
-            "left as it is"
+            NAMED_KEYS
         };
-        say(format_args!("Written again since, and {fate}:"));
-        let names = left
+        let stays = left
             .iter()
-            .map(|(name, _)| name.to_string())
-            .chain(written_keys(targets));
-        list(
-            names,
-            if flags.dry_run || flags.replace {
-                usize::MAX
-            } else {
-                NAMED_KEYS
-            },
-        );
+            .map(ToString::to_string)
+            .chain(names(&actions, Action::Stay));
+        section(CONFLICTS, &plan.conflicts, most);
+        section("Written again since, and left as it is:", stays, most);
+        section(HELD, names(&actions, Action::Hold), most);
+        if may_merge(flags, targets, &actions) {
+            say(
+                "With --merge, the collections among them get their old elements back, and keep the later writes.",
+            );
+        }
     }
-    restored + removed > 0 || !reversed.is_empty() || (written > 0 && flags.copy_to.is_some())
+    let copies = flags.copy_to.is_some()
+        && actions
+            .iter()
+            .any(|(_, it)| matches!(it, Action::Stay | Action::Hold));
+    plan.restored + plan.removed + plan.merged > 0 || !reversals.is_empty() || copies
+}
+
+/// Names what a run has left as it is, and returns whether that is anything. `definitions` are those that were changed again.
+fn what_stays(
+    writing: &mut Writing<'_>,
+    groups: &[Vec<Key>],
+    definitions: &[String],
+    again: &str,
+) -> bool {
+    let (flags, tally) = (writing.flags, &writing.tally);
+    let actions = writing
+        .targets
+        .all_actions(groups, flags.replace, writing.clock);
+    section(
+        CONFLICTS,
+        tally.conflicts.iter().flat_map(element_names),
+        usize::MAX,
+    );
+    let stays = definitions
+        .iter()
+        .cloned()
+        .chain(names(&actions, Action::Stay));
+    section("Written again since, and left as it is:", stays, usize::MAX);
+    section(HELD, names(&actions, Action::Hold), usize::MAX);
+    if definitions.is_empty()
+        && !actions
+            .iter()
+            .any(|(_, it)| matches!(it, Action::Stay | Action::Hold))
+    {
+        return !tally.conflicts.is_empty();
+    }
+    if may_merge(flags, &mut writing.targets, &actions) {
+        say(format_args!(
+            "To give the collections among them their old elements back and keep the later writes, {again}, and add --merge."
+        ));
+    }
+    match &flags.copy_to {
+        Some(prefix) => say(format_args!(
+            "Copied {} to the prefix {}.",
+            counted(tally.copied, "old value"),
+            Word(prefix.as_encoded_bytes())
+        )),
+        None if flags.replace => say("To undo a move, choose both of its keys."),
+        None => say(format_args!(
+            "To get their old values, {again}, and add --copy-to PREFIX or --replace."
+        )),
+    }
+    true
 }
 
 /// Prints what a run has done. `left` has the definitions that were changed again, or what has stopped the run. `again` says
 /// how to repeat it.
-pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>, again: &str) -> ExitCode {
-    let (tally, mut code) = (&writing.tally, ExitCode::SUCCESS);
+pub(super) fn outcome(
+    writing: &mut Writing<'_>,
+    groups: &[Vec<Key>],
+    left: &Outcome<Vec<String>>,
+    again: &str,
+) -> ExitCode {
+    let tally = &writing.tally;
     let definitions = (tally.definitions > 0)
         .then(|| format!(" and {}", counted(tally.definitions, "definition")));
+    let merged =
+        (writing.flags.merge).then(|| format!(", merged {}", counted(tally.merged, "key")));
     say(format_args!(
-        "\nRestored {}{}, and removed {}.",
+        "\nRestored {}{}{}, and removed {}.",
         counted(tally.restored, "key"),
         definitions.unwrap_or_default(),
+        merged.unwrap_or_default(),
         counted(tally.removed, "key")
     ));
     say_keys(
@@ -190,27 +343,8 @@ pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>, again:
             path.display()
         ));
     }
-    let mut stays = left
-        .iter()
-        .flatten()
-        .cloned()
-        .chain(written_keys(&writing.targets))
-        .peekable();
-    if stays.peek().is_some() {
-        code = ExitCode::from(EXIT_WRITTEN_AGAIN);
-        say("Written again since, and left as it is:");
-        list(stays, usize::MAX);
-        match &writing.flags.copy_to {
-            Some(prefix) => say(format_args!(
-                "Copied {} to the prefix {}.",
-                counted(tally.copied, "old value"),
-                Word(prefix.as_encoded_bytes())
-            )),
-            None => say(format_args!(
-                "To get their old values, {again}, and add --copy-to PREFIX or --replace."
-            )),
-        }
-    }
+    let stays = what_stays(writing, groups, left.as_deref().unwrap_or_default(), again);
+    let (tally, code) = (&writing.tally, if stays { EXIT_WRITTEN_AGAIN } else { 0 });
     say_keys(
         "Not copied, because the new name exists already",
         tally.taken,
@@ -227,7 +361,7 @@ pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>, again:
     }
     match left {
         Err(error) => fail(&**error),
-        Ok(_) if tally.failures.is_empty() => code,
+        Ok(_) if tally.failures.is_empty() => ExitCode::from(code),
         Ok(_) => fail(&io::Error::other(format!(
             "the undo is incomplete. Remove the cause, and {again}"
         ))),

@@ -2,10 +2,12 @@
 //!
 //! Both passes number the effects from 1, in the order of the log. The snapshot has number 0.
 
-use crate::history::change::{Change, Filter, request_of};
+use super::moves;
+use crate::history::change::{Change, Place, database, keys_of, request_of};
+use crate::history::filter::Filter;
 use kevy_log::history::Cause;
 use kevy_proto::domain::Copies;
-use kevy_proto::log::{Scoped, derived_request, key_of_effect, split_effect};
+use kevy_proto::log::{Scoped, derived_request, split_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
@@ -17,10 +19,9 @@ pub(super) struct Choice<'a> {
     pub(super) filter: &'a Filter,
     /// Deadlines that have passed are to be extended.
     pub(super) extends: bool,
+    /// Collections that were written again are to be merged.
+    pub(super) merges: bool,
 }
-
-/// A key with its database.
-pub(super) type Place<'a> = (u32, &'a [u8]);
 
 /// The keys that a flush or a swap changes in one database, or in all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -42,6 +43,10 @@ pub(super) struct Survey {
     pub(super) is_scoped: bool,
     /// How many effects are chosen, by command.
     pub(super) commands: BTreeMap<String, u64>,
+    /// How many of them come from each application. Its clients differ only in their ports.
+    pub(super) applications: BTreeMap<String, u64>,
+    /// How many of them come from clients whose commands the log does not tell apart.
+    pub(super) undivided: u64,
 }
 
 /// What the second pass must replay. Each number says that the effects before it are needed.
@@ -50,7 +55,7 @@ pub(super) struct Needs {
     /// A name stands for that key in every database, so that moves and swaps need no attention.
     names: HashMap<Box<[u8]>, u64>,
     extents: HashMap<Extent, u64>,
-    /// The number of the last chosen effect.
+    /// The number of the last effect that is chosen, or that may be part of a chosen move.
     pub(super) last: u64,
     pub(super) has_definitions: bool,
 }
@@ -60,37 +65,28 @@ impl Choice<'_> {
         self.positions.contains(&position) && self.times.contains(&time)
     }
 
-    pub(super) fn chooses(&self, change: Change<'_>) -> bool {
-        // What the server has removed by itself is no mistake, unless the operator says so.
-        self.covers(change.time, change.position.1)
-            && !matches!(change.cause, Cause::Rename | Cause::Sync)
-            && self.filter.selects(change.effect, change.cause)
-            && (change.cause.name()).is_none_or(|cause| self.filter.names(cause.as_bytes()))
+    /// Whether each of an entry's changes is chosen.
+    pub(super) fn choose(&self, changes: &[Change<'_>]) -> Vec<bool> {
+        let is_wanted = |change: &Change<'_>| {
+            // What the server has removed by itself is no mistake, unless the operator says so.
+            self.covers(change.time, change.position.1)
+                && !matches!(change.cause, Cause::Read | Cause::Rename | Cause::Sync)
+                && (change.cause.name()).is_none_or(|cause| self.filter.names(cause.as_bytes()))
+        };
+        if !changes.iter().any(is_wanted) {
+            return vec![false; changes.len()];
+        }
+        let selected = changes.iter().zip(self.filter.select(changes));
+        selected
+            .map(|(change, is_selected)| is_selected && is_wanted(change))
+            .collect()
     }
 }
 
-fn database(word: &[u8]) -> Option<u32> {
-    str::from_utf8(word).ok()?.parse().ok()
-}
-
-/// The key that an effect writes, and the key that it removes to do so. `None` if it names no key.
-pub(super) fn keys_of(effect: Args<'_>) -> Option<(Place<'_>, Option<Place<'_>>)> {
-    let (own, key, request) = (
-        split_effect(effect).0,
-        key_of_effect(effect)?,
-        request_of(effect),
-    );
-    Some(match request.at(0) {
-        b"RENAME" => ((own, request.at(2)), Some((own, key))),
-        b"MOVE" => ((database(request.at(2))?, key), Some((own, key))),
-        // A derived effect has the request as the client spelled it.
-        name if name.eq_ignore_ascii_case(b"COPY") => {
-            let option = (3..request.len()).rfind(|at| request.at(*at).eq_ignore_ascii_case(b"DB"));
-            let other = option.and_then(|at| database(request.at(at + 1)));
-            ((other.unwrap_or(own), key), None)
-        }
-        _ => ((own, key), None),
-    })
+/// Whether an effect makes a key from others, so that its replay needs those.
+pub(super) fn is_link(effect: Args<'_>) -> bool {
+    matches!(request_of(effect).at(0), b"RENAME" | b"MOVE" | b"SWAPDB")
+        || derived_request(split_effect(effect).1).is_some()
 }
 
 impl Extent {
@@ -135,25 +131,38 @@ impl Extent {
 }
 
 impl Survey {
-    /// Takes the next effect of the log, and returns whether it is chosen.
-    pub(super) fn take(&mut self, choice: &Choice<'_>, change: Change<'_>) -> bool {
-        self.count += 1;
-        let (effect, number, name) = (change.effect, self.count, request_of(change.effect).at(0));
-        if matches!(name, b"RENAME" | b"MOVE" | b"SWAPDB")
-            || derived_request(split_effect(effect).1).is_some()
-        {
-            self.links.push((number, RequestBuffer::from_args(effect)));
+    /// Takes the next entry of the log, and returns whether each of its changes is chosen.
+    pub(super) fn take(&mut self, choice: &Choice<'_>, changes: &[Change<'_>]) -> Vec<bool> {
+        let chosen = choice.choose(changes);
+        let may_move = moves::find_candidates(changes, &chosen);
+        for ((change, is_chosen), may_move) in changes.iter().zip(&chosen).zip(may_move) {
+            self.count += 1;
+            if is_link(change.effect) {
+                self.links
+                    .push((self.count, RequestBuffer::from_args(change.effect)));
+            }
+            // What a removal has taken from its key shows whether that was only moved, so the key is needed even if it is not chosen.
+            if let Some(((_, key), _)) = keys_of(change.effect).filter(|_| may_move) {
+                self.needs.add_name(key, self.count);
+                self.needs.last = self.count;
+            }
+            if *is_chosen {
+                self.take_chosen(choice, change);
+            }
         }
-        if !choice.chooses(change) {
-            return false;
-        }
+        chosen
+    }
+
+    fn take_chosen(&mut self, choice: &Choice<'_>, change: &Change<'_>) {
+        // A merge follows its keys beyond the chosen effects, so those are replayed too.
+        let (effect, number) = (change.effect, self.count + u64::from(choice.merges));
         if let Some((written, removed)) = keys_of(effect) {
             for (_, key) in removed.into_iter().chain([written]) {
                 self.needs.add_name(key, number);
             }
         } else {
             self.is_scoped |= Scoped::parse(effect).is_some();
-            self.needs.has_definitions |= !choice.filter.has_patterns();
+            self.needs.has_definitions |= !choice.filter.is_for_keys();
             (self.needs.extents).extend(
                 Extent::of(effect)
                     .into_iter()
@@ -162,13 +171,24 @@ impl Survey {
         }
         let position = change.position.1;
         self.span = Some((self.span.map_or(position, |(first, _)| first), position));
-        self.needs.last = number;
+        self.needs.last = self.count;
         let name = change.cause.name().map_or_else(
-            || name.to_ascii_uppercase().escape_ascii().to_string(),
+            || {
+                request_of(effect)
+                    .at(0)
+                    .to_ascii_uppercase()
+                    .escape_ascii()
+                    .to_string()
+            },
             String::from,
         );
         *self.commands.entry(name).or_default() += 1;
-        true
+        self.undivided += u64::from(change.sent.is_none() && change.is_anonymous());
+        if let Some(mut client) = change.sent.and_then(|sent| sent.client) {
+            let port = client.address.iter().rposition(|byte| *byte == b':');
+            client.address = &client.address[..port.unwrap_or(client.address.len())];
+            *self.applications.entry(client.to_string()).or_default() += 1;
+        }
     }
 
     /// Adds the keys that the needed ones were made from. Going backwards, each link is seen after all that depend on it.

@@ -16,9 +16,14 @@ const MOST_HOPS: usize = 8;
 /// How long a writer may be silent at first, and at most. One that hangs is replaced after 5 s, but a very large value takes longer.
 const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(6), Duration::from_mins(2));
 
+/// The library that the connections name, so that the log shows which writes come from an undo.
+pub(super) const LIBRARY: &[u8] = b"kevy-undo";
+
 /// The writers of the server whose history is read.
 pub(super) struct Writers<'a> {
     origin: &'a Endpoint,
+    /// The name of the connections.
+    name: &'a str,
     /// The prefixes of the scopes, sorted. The first is empty, and is the only one without scopes.
     prefixes: Vec<Vec<u8>>,
     has_scopes: bool,
@@ -89,7 +94,7 @@ fn redirection(client: &mut Server, prefix: Option<&[u8]>) -> Outcome<Option<End
 }
 
 impl<'a> Writers<'a> {
-    pub(super) fn new(origin: &'a Endpoint) -> Outcome<Self> {
+    pub(super) fn new(origin: &'a Endpoint, name: &'a str) -> Outcome<Self> {
         let client = &mut Server::open(origin, None)?;
         let has_scopes = replication(client)?.text("scopes").is_some();
         let prefixes = if has_scopes {
@@ -99,6 +104,7 @@ impl<'a> Writers<'a> {
         };
         Ok(Self {
             origin,
+            name,
             prefixes,
             has_scopes,
             timeout: TIMEOUTS.0,
@@ -130,6 +136,8 @@ impl<'a> Writers<'a> {
                 server = other;
                 continue;
             }
+            client.call(&[b"CLIENT", b"SETNAME", self.name.as_bytes()])?;
+            client.call(&[b"CLIENT", b"SETINFO", b"LIB-NAME", LIBRARY])?;
             if self.has_scopes {
                 client.call(&[b"SCOPE", b"NOFORWARD"])?;
             }

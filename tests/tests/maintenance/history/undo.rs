@@ -12,13 +12,13 @@ pub(super) fn undo(port: u16, flags: &[&str]) -> Ended {
 }
 
 /// Runs an undo without the question, and returns what it has printed.
-fn undone(port: u16, flags: &[&str], code: i32) -> String {
+pub(super) fn undone(port: u16, flags: &[&str], code: i32) -> String {
     let ended = undo(port, &[&["--yes"], flags].concat());
     assert_eq!(ended.code, Some(code), "{ended:?}");
     ended.stdout
 }
 
-fn log_at(port: u16, flags: &[&str]) -> String {
+pub(super) fn log_at(port: u16, flags: &[&str]) -> String {
     let ended = run_kevy(
         &[&["log", "--port", &port.to_string()], flags].concat(),
         &[],
@@ -28,7 +28,7 @@ fn log_at(port: u16, flags: &[&str]) -> String {
 }
 
 /// Waits until the server has logged such a command, and returns the position of the first.
-fn position(port: u16, command: &str) -> String {
+pub(super) fn position(port: u16, command: &str) -> String {
     let found = poll(|| {
         Some(
             log_at(port, &["--command", command])
@@ -40,13 +40,13 @@ fn position(port: u16, command: &str) -> String {
     found.expect("it is logged")
 }
 
-fn run_all(client: &mut Connection, lines: &[&str]) {
+pub(super) fn run_all(client: &mut Connection, lines: &[&str]) {
     for line in lines {
         assert!(!matches!(client.run(line), Reply::Error(_)), "{line}");
     }
 }
 
-fn values(client: &mut Connection, keys: &str) -> String {
+pub(super) fn values(client: &mut Connection, keys: &str) -> String {
     let text = |value: &Reply| {
         if *value == Reply::Null {
             "-".into()
@@ -63,7 +63,7 @@ fn values(client: &mut Connection, keys: &str) -> String {
     values.join(" ")
 }
 
-fn start() -> (Server, Connection, u16) {
+pub(super) fn start() -> (Server, Connection, u16) {
     let server = Spec::threads(2).durable().start();
     let (client, port) = (server.connect(), server.port());
     (server, client, port)

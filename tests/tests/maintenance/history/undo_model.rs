@@ -2,13 +2,10 @@
 //!
 //! A relay between `kevy undo` and the server makes the concurrent writes, so that a seed decides between which requests they fall.
 
-use super::undo::undo;
+use super::relay::{Fate, is_turning_point, undo_through_relay};
 use super::*;
 use kevy_proto::rng::Rng;
-use kevy_tests::connection::{Connection, request};
-use kevy_tests::reply::decode;
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use kevy_tests::connection::Connection;
 use std::sync::Mutex;
 
 const SEEDS: u64 = 60;
@@ -133,61 +130,24 @@ impl Application {
     }
 }
 
-/// Passes requests on, with writes of the application between them. A mutant never watches.
-fn relay(
-    mut from: TcpStream,
-    mut to: TcpStream,
-    application: &Mutex<Application>,
-    is_mutant: bool,
-) {
-    let (mut bytes, mut piece) = (Vec::new(), [0; 4096]);
-    while let Ok(length @ 1..) = from.read(&mut piece) {
-        bytes.extend(&piece[..length]);
-        while let Some((words, length)) = decode(&bytes).expect("a request") {
-            let mut whole: Vec<_> = bytes.drain(..length).collect();
-            let name = words.items()[0].text();
-            if ["WATCH", "EXISTS", "BACKUP.SYNC", "TIME", "MULTI", "EXEC"].contains(&&*name) {
-                application
-                    .lock()
-                    .expect("no thread has failed")
-                    .write_concurrently();
-            }
-            if is_mutant && name == "WATCH" {
-                whole = request(&["PING"]);
-            }
-            _ = to.write_all(&whole);
-        }
-    }
-    _ = to.shutdown(Shutdown::Both);
-}
-
+/// Runs an undo, with writes of the application between its requests. A mutant never watches.
 fn undo_amid_writes(
     port: u16,
     flags: &[&str],
     application: &Mutex<Application>,
     is_mutant: bool,
 ) -> Ended {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.set_nonblocking(true).expect("it is open");
-    let own_port = listener.local_addr().expect("it is bound").port();
-    std::thread::scope(|scope| {
-        let command = scope.spawn(move || undo(own_port, flags));
-        while !command.is_finished() {
-            let Ok((near, _)) = listener.accept() else {
-                std::thread::sleep(std::time::Duration::from_millis(1));
-                continue;
-            };
-            let far = TcpStream::connect(("127.0.0.1", port)).expect("the server is up");
-            let [mut back, mut replies] = [&near, &far].map(|stream| {
-                stream
-                    .set_nodelay(true)
-                    .and_then(|()| stream.try_clone())
-                    .expect("it is open")
-            });
-            scope.spawn(move || std::io::copy(&mut replies, &mut back));
-            scope.spawn(move || relay(near, far, application, is_mutant));
+    undo_through_relay(port, flags, &|words| {
+        if is_turning_point(words) {
+            application
+                .lock()
+                .expect("no thread has failed")
+                .write_concurrently();
         }
-        command.join().expect("it has ended")
+        if is_mutant && words[0] == b"WATCH" {
+            *words = vec![b"PING".into()];
+        }
+        Fate::Pass
     })
 }
 
@@ -200,12 +160,9 @@ fn make_mistake(
     let (first, mut expected) = (application.end_of_log(), BTreeMap::new());
     for _ in 0..=application.rng.below(5) {
         let (before, (line, written)) = (application.view(), application.write());
-        for place in written
-            .into_iter()
-            .filter(|place| place.1.starts_with(prefix))
-        {
-            let old = before.get(&place).cloned();
-            expected.entry(place).or_insert(Expected {
+        for place in written.iter().filter(|place| place.1.starts_with(prefix)) {
+            let old = before.get(place).cloned();
+            expected.entry(*place).or_insert(Expected {
                 old,
                 is_written: false,
                 may_count_as_written: false,
@@ -250,10 +207,9 @@ fn check(server: &Server, seed: u64, is_mutant: bool) -> Result<usize, String> {
     );
     let mut application = application.into_inner().expect("no thread has failed");
     let (after, mut changed) = (application.view(), 0);
+    let names = |place: &Place| (ended.stdout).contains(&format!("  db{} {}\n", place.0, place.1));
     for place in places() {
-        let is_named = ended
-            .stdout
-            .contains(&format!("  db{} {}\n", place.0, place.1));
+        let is_named = names(&place);
         let (stays, found) = (before.get(&place), after.get(&place));
         let is_right = match (application.concurrent.get(&place), expected.get(&place)) {
             (Some(value), _) => found == value.as_ref(),

@@ -216,6 +216,7 @@ impl Member {
         // takes its first step below. It ignores the entries logged before that step.
         if self.logs_each_key != self.sends_full_sync() {
             self.logs_each_key = !self.logs_each_key;
+            self.cx.feeds.note_full_syncs(self.logs_each_key);
             for index in 0..host.count() {
                 host.get(index).0.suspend_scoped_effects(self.logs_each_key);
             }

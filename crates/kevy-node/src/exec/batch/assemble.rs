@@ -51,6 +51,8 @@ impl Shard {
         }
         for at in 0..batch.part(store).callers.len() {
             let pipeline = batch.part(store).callers[at].pipeline;
+            let time = batch.part(store).replies.times.get(at).copied();
+            batch.pipelines[pipeline].time += time.unwrap_or_default();
             batch.pipelines[pipeline].missing -= 1;
             if batch.pipelines[pipeline].missing == 0 {
                 let reads = batch.take_reads(pipeline);
@@ -105,6 +107,7 @@ impl Shard {
         session.client.last_command = self.commands.all()[usize::from(last.index)].full_name;
         session.client.last_request = self.env.now().monotonic;
         session.client.requests += pipeline.requests.len() as u64;
+        session.client.time += pipeline.time;
         if batch
             .replies(pipeline)
             .any(|replies| !replies.slow.is_empty())

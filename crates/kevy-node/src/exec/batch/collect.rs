@@ -12,6 +12,7 @@ use crate::exec::route::forward::may_write;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::BytesMut;
+use kevy_log::clients::Client;
 use kevy_member::Router;
 use kevy_proto::command::{Join, Keys};
 use kevy_proto::ids::ShardId;
@@ -19,6 +20,8 @@ use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Decoder, Span, reserve_rounded};
 use kevy_proto::slot::{SlotMap, slot_of};
 use smallvec::SmallVec;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The limits on one session's requests in a batch, as estimated key lookups and as bytes. Other sessions wait behind them.
 const PIPELINE_COST: usize = 2048;
@@ -112,6 +115,11 @@ impl Shard {
         let needs_pin = collector.writes && self.durability.has_log() && kind == Kind::Ordered;
         mutant!(self.env, UngroupedPipeline, needs_pin = false);
         collector.tie_parts(needs_pin);
+        // Only a script on shard 0 can flush, which the server's log reports even if writes are not logged.
+        if kind == Kind::Delegated || (collector.writes && self.durability.has_log()) {
+            collector.set_client(self.clients.logged_client(session));
+            session.client.take_unit_numbers((end - start) as u32);
+        }
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
         mutant!(self.env, ReorderedPipeline => return end);
         session.state = State::Blocked;
@@ -203,6 +211,7 @@ impl Shard {
                 scopes: ScopeSet::default(),
                 wide_units: 0,
                 is_cut: false,
+                time: Duration::ZERO,
             },
             caller: Caller {
                 pipeline: batch.pipelines.len(),
@@ -213,6 +222,9 @@ impl Shard {
                 no_touch: session.client.no_touch,
                 tracks: session.tracks_reads(),
                 longest_reply_bytes: self.longest_reply(session),
+                client: None,
+                unit_base: (session.client.take_unit_numbers(0))
+                    .wrapping_sub(batch.buffer.len() as u32),
             },
             map: self.env.map(),
             input,
@@ -435,6 +447,7 @@ impl Collector<'_> {
         let first_step = part.steps.len();
         part.callers.push(Caller {
             first_step,
+            client: None,
             ..self.caller
         });
         self.pipeline
@@ -484,6 +497,14 @@ impl Collector<'_> {
                 part.has_shares = true;
                 part.needs_pin |= needs_pin;
             }
+        }
+    }
+
+    /// Names the client of the pipeline's writes in each of its stores.
+    fn set_client(&mut self, client: &Arc<Client>) {
+        for at in 0..self.pipeline.cursors.len() {
+            let caller = self.part(self.pipeline.cursors[at].0).callers.last_mut();
+            caller.expect("the pipeline was added last").client = Some(Arc::clone(client));
         }
     }
 

@@ -96,8 +96,10 @@ impl Shard {
         if let (false, Some(recall)) = (self.exec.is_serving_while_busy, part.stamp.recall.take()) {
             let mut replies = take(&mut part.replies);
             self.metrics.start_stopwatch(&self.env);
+            self.metrics.take_time();
             self.run_scripts(&part, &recall, &mut replies);
             self.metrics.settle_stopwatch(&self.env);
+            replies.times.push(self.metrics.take_time());
             self.stores.release();
             part.replies = replies;
         }
@@ -143,6 +145,10 @@ impl Shard {
             replies.is_abandoned = self.exec.is_stopped;
             if take(&mut unit.reply_limit).is_exceeded {
                 replies.overflowed.push(caller.pipeline);
+            }
+            if let Some(mut sender) = part.sender(caller, *step, command.name) {
+                sender.number = Some(caller.unit_base.wrapping_add(step.start));
+                self.set_sender(unit, sender);
             }
             self.end_unit(unit, &mut replies.dependencies);
             if !replies.overflowed.is_empty() || self.metrics.last_reading() > end {

@@ -21,6 +21,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+/// The clock is read after a session's commands if it has this many in a store. The time of fewer fast ones counts for a later session.
+const TIMED_STEPS: usize = 4;
+
 /// The progress through one store's commands (steps) of a batch.
 #[derive(Default)]
 struct Progress {
@@ -74,6 +77,7 @@ impl Shard {
         let unit = &mut Unit::default();
         let (held, mut latest) = (self.stores.narrow_to(id), self.env.now().unix);
         self.metrics.settle_stopwatch(&self.env);
+        let own_time = self.metrics.take_time();
         for _ in 0..count {
             let Some(mut part) = self.next_part(id) else {
                 break;
@@ -112,6 +116,7 @@ impl Shard {
                 self.return_queued_part(part);
             }
         }
+        self.metrics.set_time(own_time);
         self.env.set_unix(latest);
         self.stores.widen_to(&held);
     }
@@ -172,9 +177,12 @@ impl Shard {
                 &mut progress,
                 &mut replies,
             );
+            if end - caller.first_step >= TIMED_STEPS || end == part.steps.len() {
+                self.metrics.settle_stopwatch(&self.env);
+            }
+            replies.times.push(self.metrics.take_time());
         }
         self.exec.batches.spans = progress.spans;
-        self.metrics.settle_stopwatch(&self.env);
         replies.attachments = take(&mut self.exec.attachments);
         // If a shutdown interrupted these requests, never report them as committed. That keeps the batch's writes to other stores out of
         // the log too.
@@ -263,11 +271,28 @@ impl Shard {
                     replies,
                 );
             }
+            if caller.client.is_some() {
+                self.set_sender_of_step(part, caller, *step);
+            }
         }
 
         self.record_any_effects(unit, id, part.writes);
         if take(&mut unit.reply_limit).is_exceeded {
             replies.overflowed.push(caller.pipeline);
+        }
+    }
+
+    /// Names the sender of the writes that `step` has just made, including those that are not staged yet.
+    #[inline]
+    fn set_sender_of_step(&mut self, part: &Part, caller: &Caller, step: Step) {
+        let (store, effects) = self.stores.with_effects(part.store);
+        let (staged, pending) = (&mut store.log.staged, effects.len() as u64);
+        let command = self.commands.all()[usize::from(step.index)].full_name;
+        if staged.lacks_sender(pending)
+            && self.durability.has_log()
+            && let Some(sender) = part.sender(caller, step, command)
+        {
+            staged.set_sender(sender, pending);
         }
     }
 

@@ -159,6 +159,8 @@ struct Pipeline {
     wide_units: u64,
     /// The pipeline reached its size limit, so the session continues in the next event-loop iteration.
     is_cut: bool,
+    /// How long its commands took in the stores that have replied.
+    time: std::time::Duration,
 }
 
 #[derive(Clone, Copy, Debug)]

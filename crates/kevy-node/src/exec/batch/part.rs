@@ -9,6 +9,8 @@ use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
 use kevy_engine::search::Hits;
+use kevy_log::clients::Client;
+use kevy_log::commit_groups::Sender;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Attachment, ErrorReply, RespVersion, Span};
 use kevy_proto::time::UnixMillis;
@@ -154,7 +156,7 @@ pub(super) enum Share {
 }
 
 /// The state of the session that sent a run of consecutive commands in a batch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Caller {
     /// The number of its pipeline in the batch.
     pub(super) pipeline: usize,
@@ -166,6 +168,10 @@ pub(super) struct Caller {
     /// Whether client tracking records the keys that the session reads.
     pub(super) tracks: bool,
     pub(super) longest_reply_bytes: usize,
+    /// The client under which the pipeline's writes are logged, if it has any.
+    pub(super) client: Option<Arc<Client>>,
+    /// The number of a unit is this plus the offset at which the unit begins in the input.
+    pub(super) unit_base: u32,
 }
 
 /// The results of running one store's part of a batch.
@@ -192,6 +198,8 @@ pub(super) struct Replies {
     /// What each search query has found in the store, and how long they took together.
     pub(super) hits: Vec<Result<Hits, ErrorReply>>,
     pub(super) search_time: Duration,
+    /// How long the commands of each caller took.
+    pub(super) times: Vec<Duration>,
 }
 
 impl Part {
@@ -218,6 +226,32 @@ impl Part {
     /// pointless if the log already waits for these requests themselves.
     pub(super) fn is_long_work(&self) -> bool {
         self.may_take_long && !self.needs_pin
+    }
+
+    /// The sender of the writes of `step`, whose command has this name. `None` if its pipeline logs none.
+    #[inline]
+    pub(super) fn sender<'a>(
+        &self,
+        caller: &'a Caller,
+        step: Step,
+        command: &'static str,
+    ) -> Option<Sender<'a>> {
+        let transactions = if step.share == Share::All {
+            &[]
+        } else {
+            &self.transactions[..]
+        };
+        let begun = transactions.partition_point(|it| it.start < step.start);
+        let transaction = transactions[..begun]
+            .last()
+            .filter(|it| it.end > step.start);
+        let start = transaction.map_or(step.start, |it| it.start);
+        Some(Sender {
+            client: caller.client.as_ref()?,
+            command,
+            number: (step.share != Share::All).then(|| caller.unit_base.wrapping_add(start)),
+            is_transaction: transaction.is_some(),
+        })
     }
 
     /// Estimates the part's running time, in key lookups.
@@ -256,13 +290,15 @@ impl Part {
             mut bytes,
             mut ends,
             mut by_pipeline,
+            mut times,
             ..
         } = std::mem::take(&mut self.replies);
         if bytes.capacity() <= KEPT_BYTES {
             bytes.clear();
             ends.clear();
             by_pipeline.clear();
-            self.replies.by_pipeline = by_pipeline;
+            times.clear();
+            (self.replies.by_pipeline, self.replies.times) = (by_pipeline, times);
             (self.replies.bytes, self.replies.ends) = (bytes, ends);
         }
     }

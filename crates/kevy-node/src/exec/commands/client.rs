@@ -1,13 +1,14 @@
 //! The `CLIENT` subcommands, which inspect and control connections.
 
+use super::client_filter::{self, Purpose};
 use super::client_help::CLIENT_HELP;
 use super::replication::cut_links;
 use super::{
-    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, monitor, ok, text,
-    tracking,
+    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is, monitor, ok, text, tracking,
 };
+use crate::clients::filter::{ClientFilter, ClientType, Condition};
 use crate::clients::{AskingRequest, ReplyMode, Session};
-use crate::exec::control::query::{Answer, ClientFilter, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::replication::Side;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -108,7 +109,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "8.0.0",
             summary: "Declares capabilities of the client; none changes what kevy replies.",
             syntax: "capability+",
-            run: |_, session, _, reply| ok(session, reply),
+            run: capabilities,
             ..ROW
         },
         NodeCommand {
@@ -223,23 +224,14 @@ fn info(
     Ok(Outcome::Replied)
 }
 
-/// `CLIENT LIST [TYPE type | ID id ...]`.
+/// `CLIENT LIST [option value] ...`.
 fn list(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    let mut filter = ClientFilter::default();
-    match args.get(2) {
-        None => {}
-        Some(option) if is(option, "type") && args.len() == 4 => {
-            filter.set_type(args.at(3))?;
-            select_replicas(shard, &mut filter, args);
-        }
-        Some(option) if is(option, "id") && args.len() > 3 => {
-            for arg in args.skip(3).iter() {
-                let id = integer(arg).map_err(|_| ErrorReply::text("ERR Invalid client ID"))?;
-                filter.ids.push(id as u64);
-            }
-        }
-        Some(_) => return Err(ErrorReply::Syntax),
-    }
+    let filter = client_filter::parse(
+        Purpose::List,
+        args.skip(2),
+        session.id,
+        shard.env.databases(),
+    )?;
     session.client.asks = Some(AskingRequest::of(args));
     let finish = Finish::new(|shard, slot, answers, reply| {
         if let Some(session) = shard.clients.session_mut(slot) {
@@ -271,24 +263,19 @@ fn list(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesM
 /// `CLIENT KILL addr`, or `CLIENT KILL <option> <value> ...`.
 fn kill(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let old_form = args.len() == 3;
-    let mut filter = ClientFilter {
-        except: Some(session.id),
-        ..ClientFilter::default()
-    };
+    let mut filter = ClientFilter::default();
     if old_form {
-        filter.address = Some(text(args.at(2)).to_owned());
-        filter.except = None;
+        filter.required.push(Condition::Address(args.at(2).into()));
     } else {
-        if args.len() % 2 == 1 {
-            return Err(ErrorReply::Syntax);
-        }
-        for at in (2..args.len()).step_by(2) {
-            kill_option(&mut filter, session, args.at(at), args.at(at + 1))?;
-        }
-        if let Some(side) = links_to_kill(&filter, args) {
+        filter = client_filter::parse(
+            Purpose::Kill,
+            args.skip(2),
+            session.id,
+            shard.env.databases(),
+        )?;
+        if let Some(side) = links_to_kill(&filter) {
             return Ok(cut_links(side));
         }
-        select_replicas(shard, &mut filter, args);
     }
     let finish = Finish::new(move |_, _, answers, reply| {
         let killed = Answer::total(&answers);
@@ -301,85 +288,25 @@ fn kill(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesM
     Ok(Outcome::Ask(Query::Kill(filter), finish))
 }
 
-/// The replication links that the last `TYPE` option selects. They are not sessions, so an id, address or age filter excludes them.
-fn links_to_kill(filter: &ClientFilter, args: Args<'_>) -> Option<Side> {
-    if !filter.ids.is_empty()
-        || filter.address.is_some()
-        || filter.local_address.is_some()
-        || filter.min_age_seconds > 0
-    {
-        return None;
-    }
-    side_of_type(args)
-}
-
-/// Makes `TYPE replica` select the Redis replicas. kevy replicas have no sessions.
-fn select_replicas(shard: &Shard, filter: &mut ClientFilter, args: Args<'_>) {
-    if side_of_type(args) == Some(Side::Replicas) {
-        let replicas = shard
-            .redis_replicas()
-            .into_iter()
-            .map(|replica| replica.connection);
-        filter.ids = replicas
-            .filter(|id| filter.ids.is_empty() || filter.ids.contains(id))
-            .collect();
-        (filter.none, filter.subscribed) = (filter.ids.is_empty(), None);
+/// The replication links that a filter selects. They are not sessions, so they meet no condition but a type and the user.
+fn links_to_kill(filter: &ClientFilter) -> Option<Side> {
+    let conditions = filter.required.iter().filter(|it| **it != Condition::User);
+    match conditions.collect::<Vec<_>>()[..] {
+        _ if !filter.excluded.is_empty() => None,
+        [Condition::Type(ClientType::Primary)] => Some(Side::Primary),
+        [Condition::Type(ClientType::Replica)] => Some(Side::Replicas),
+        _ => None,
     }
 }
 
-/// The side of replication that the last `TYPE` names, if it names one.
-fn side_of_type(args: Args<'_>) -> Option<Side> {
-    let mut options = (2..args.len()).step_by(2);
-    let name = args.at(options.rfind(|at| is(args.at(*at), "type"))? + 1);
-    if is(name, "master") {
-        Some(Side::Primary)
-    } else {
-        (is(name, "replica") || is(name, "slave")).then_some(Side::Replicas)
-    }
-}
-
-fn kill_option(
-    filter: &mut ClientFilter,
-    session: &Session,
-    option: &[u8],
-    value: &[u8],
-) -> Result<(), ErrorReply> {
-    if is(option, "id") {
-        let id = integer(value).ok().filter(|id| *id > 0);
-        filter.ids =
-            vec![id.ok_or(ErrorReply::text("ERR client-id should be greater than 0"))? as u64];
-    } else if is(option, "addr") {
-        filter.address = Some(text(value).to_owned());
-    } else if is(option, "laddr") {
-        filter.local_address = Some(text(value).to_owned());
-    } else if is(option, "type") {
-        filter.set_type(value)?;
-    } else if is(option, "maxage") {
-        filter.min_age_seconds = max_age(value)?;
-    } else if is(option, "user") {
-        if !is(value, "default") {
-            return Err(ErrorReply::quoting("ERR No such user '", value, "'"));
-        }
-    } else if is(option, "skipme") {
-        filter.except = match (is(value, "yes"), is(value, "no")) {
-            (true, _) => Some(session.id),
-            (_, true) => None,
-            _ => return Err(ErrorReply::Syntax),
-        };
-    } else {
-        return Err(ErrorReply::Syntax);
-    }
-    Ok(())
-}
-
-fn max_age(seconds: &[u8]) -> Result<u32, ErrorReply> {
-    match integer(seconds) {
-        Ok(seconds @ 1..) => Ok(u32::try_from(seconds).unwrap_or(u32::MAX)),
-        Ok(_) => Err(ErrorReply::text("ERR maxage should be greater than 0")),
-        Err(_) => Err(ErrorReply::text(
-            "ERR maxage is not an integer or out of range",
-        )),
-    }
+fn capabilities(
+    _: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    session.client.knows_redirects |= args.skip(2).iter().any(|name| is(name, "redirect"));
+    ok(session, reply)
 }
 
 fn get_name(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
@@ -389,37 +316,46 @@ fn get_name(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
 }
 
 fn set_name_command(
-    _: &mut Shard,
+    shard: &mut Shard,
     session: &mut Session,
     args: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
-    set_name(session, args.at(2))?;
+    set_name(shard, session, args.at(2))?;
     ok(session, reply)
 }
 
 /// Names the connection, for `CLIENT SETNAME` and `HELLO .. SETNAME`.
-pub(super) fn set_name(session: &mut Session, name: &[u8]) -> Result<(), ErrorReply> {
+pub(super) fn set_name(
+    shard: &Shard,
+    session: &mut Session,
+    name: &[u8],
+) -> Result<(), ErrorReply> {
     if !is_printable(name) {
         return Err(ErrorReply::text(
             "ERR Client names cannot contain spaces, newlines or special characters.",
         ));
     }
-    session.client.name = name.to_vec();
+    // Some libraries name a pooled connection each time that they take it.
+    if session.client.name != name {
+        shard.clients.prepare_for_new_details(&shard.env, session);
+        session.client.name = name.to_vec();
+    }
     Ok(())
 }
 
-fn is_printable(name: &[u8]) -> bool {
+pub(super) fn is_printable(name: &[u8]) -> bool {
     name.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
 fn set_info(
-    _: &mut Shard,
+    shard: &mut Shard,
     session: &mut Session,
     args: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
     let (attribute, value) = (args.at(2), args.at(3));
+    shard.clients.prepare_for_new_details(&shard.env, session);
     let place = if is(attribute, "lib-name") {
         &mut session.client.library_name
     } else if is(attribute, "lib-ver") {

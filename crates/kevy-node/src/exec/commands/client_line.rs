@@ -1,7 +1,7 @@
 //! A session as `CLIENT LIST` and `CLIENT INFO` show it.
 
 use super::tracking::redirection;
-use crate::clients::{Mode, Session, Topic};
+use crate::clients::{Session, Topic};
 use crate::shard::Shard;
 use kevy_proto::resp::RespVersion;
 use std::fmt::Write;
@@ -35,7 +35,7 @@ impl Shard {
             String::from_utf8_lossy(&client.name),
         );
         let subscribed = &session.subscribed;
-        let flags = flags(session);
+        let flags = session.flags();
         let queue = session.queue.as_ref();
         let queued = queue.map_or(-1, |queue| queue.len() as i64);
         let queued_bytes = queue.map_or(0, |queue| queue.len_bytes());
@@ -47,7 +47,7 @@ impl Shard {
             " age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub={} multi={queued} watch={} qbuf={input} qbuf-free=0 \
              argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 obl={output} oll=0 omem={output} tot-mem={} events=r cmd={} \
              user=default redir={} \
-             resp={} lib-name={} lib-ver={}",
+             resp={} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}",
             session.selection.database,
             subscribed.len(Topic::Channel),
             subscribed.len(Topic::Pattern),
@@ -63,33 +63,12 @@ impl Shard {
             },
             String::from_utf8_lossy(&client.library_name),
             String::from_utf8_lossy(&client.library_version),
+            client.input_bytes,
+            client.output_bytes,
+            // As in Redis, a command counts once it has ended.
+            (client.requests)
+                .saturating_sub((client.asks.is_some() || session.is_blocked()).into()),
         );
         line
     }
-}
-
-/// The `flags` field of `CLIENT LIST`, in Redis's letter order, or `N` if no flag is set.
-fn flags(session: &Session) -> String {
-    let tracking = session.tracking.as_ref();
-    let letters = [
-        (session.is_monitor, 'O'),
-        (session.sync.is_replica, 'S'),
-        (session.subscribed.any(), 'P'),
-        (session.queue.is_some(), 'x'),
-        (
-            session.is_blocked() || session.awaits_replicas.is_some() || session.is_paused(),
-            'b',
-        ),
-        (tracking.is_some(), 't'),
-        (tracking.is_some_and(|t| t.is_broken), 'R'),
-        (tracking.is_some_and(|t| t.mode == Mode::Broadcast), 'B'),
-        (session.client.no_evict, 'e'),
-        (session.client.no_touch, 'T'),
-    ];
-    let set: String = letters
-        .into_iter()
-        .filter(|(is_set, _)| *is_set)
-        .map(|(_, letter)| letter)
-        .collect();
-    if set.is_empty() { "N".to_owned() } else { set }
 }

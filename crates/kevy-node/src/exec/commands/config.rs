@@ -188,7 +188,7 @@ fn rewrite(
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&error),
     });
-    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+    Ok(Outcome::Ask(Query::Summary { in_detail: false }, finish))
 }
 
 fn rewrite_file(shard: &Shard) -> Result<(), ErrorReply> {
@@ -214,6 +214,7 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
     shard.stores.lazy_free().reset_stats();
     shard.scripts.reset_stats();
     shard.jobs.reset_stats();
+    shard.clients.reset_applications();
     shard.stores.dictionaries().reset_stats();
     shard.metrics.slow_log().counts = [0; 2];
     for id in (0..shard.shards()).map(ShardId) {

@@ -1,7 +1,7 @@
 //! Commands about the connection itself.
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, client, is, ok, pubsub, text};
-use crate::clients::{Client, ReplyMode, Selection, Session};
+use crate::clients::{Selection, Session};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::database_below;
@@ -155,7 +155,7 @@ fn hello(
     }
     user.map_or(Ok(()), admit)?;
     if let Some(name) = name {
-        client::set_name(session, name)?;
+        client::set_name(shard, session, name)?;
     }
     session.client.version = version;
     introduce(shard, session, reply);
@@ -203,16 +203,8 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
         .stop_tracking(&shard.env, &mut shard.metrics, session);
     shard.clients.remove_monitor(session);
     session.selection = Selection::default();
-    let client = &mut session.client;
-    *client = Client {
-        name: Vec::new(),
-        version: RespVersion::V2,
-        reply_mode: ReplyMode::On,
-        no_evict: false,
-        no_touch: false,
-        readonly: false,
-        ..client.clone()
-    };
+    shard.clients.prepare_for_new_details(&shard.env, session);
+    session.client.reset();
     Encoder::new(reply, session.client.version).simple("RESET");
     Ok(Outcome::Replied)
 }

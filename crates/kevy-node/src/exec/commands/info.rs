@@ -15,7 +15,7 @@ use crate::exec::control::query::{Answer, Finish, Query, Reach};
 use crate::exec::control::summary::Summary;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use figures::{command_stats, error_stats, latency_stats};
+use figures::{client_stats, command_stats, error_stats, latency_stats};
 use kevy_proto::REDIS_VERSION;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
@@ -29,7 +29,7 @@ use std::fmt::Write;
 type Section = fn(&Shard, &Total) -> String;
 
 /// The sections of `INFO`: the name, whether it is shown by default, and the function that gives its fields.
-const SECTIONS: [(&str, bool, Section); 16] = [
+const SECTIONS: [(&str, bool, Section); 17] = [
     ("server", true, server),
     ("clients", true, clients),
     ("memory", true, memory),
@@ -42,6 +42,7 @@ const SECTIONS: [(&str, bool, Section); 16] = [
     ("commandstats", false, command_stats),
     ("errorstats", true, error_stats),
     ("latencystats", false, latency_stats),
+    ("clientstats", false, client_stats),
     ("cluster", true, cluster),
     ("keyspace", true, keyspace),
     ("shards", false, topology::shards),
@@ -72,7 +73,9 @@ pub(super) fn info(
         .map(|name| String::from_utf8_lossy(name).to_ascii_lowercase())
         .collect();
     let asks = |name: &str| asked.iter().any(|asked| asked == name);
-    let histograms = asks("latencystats") || asks("all") || asks("everything");
+    let in_detail = ["latencystats", "clientstats", "all", "everything"]
+        .into_iter()
+        .any(asks);
     let (is_for_sentinel, is_readonly) = (session.is_sentinel, session.client.readonly);
     let reach = reach(&asked);
     let finish = Finish::new(move |shard, _, answers, reply| {
@@ -103,7 +106,7 @@ pub(super) fn info(
         reply.verbatim(b"txt", sections.join("\r\n").as_bytes());
     });
     Ok(Outcome::Ask(
-        Query::Summary { histograms },
+        Query::Summary { in_detail },
         finish.reaching(reach),
     ))
 }

@@ -172,7 +172,7 @@ fn stats(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answe
         after.iter().for_each(|figure| put(figure, reply));
     });
     let finish = finish.reaching(Reach::Outdated);
-    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+    Ok(Outcome::Ask(Query::Summary { in_detail: false }, finish))
 }
 
 fn put((name, figure): &(&str, Figure), reply: &mut Encoder<'_>) {
@@ -245,7 +245,7 @@ fn doctor(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answ
         };
         reply.verbatim(b"txt", text.as_bytes());
     });
-    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+    Ok(Outcome::Ask(Query::Summary { in_detail: false }, finish))
 }
 
 /// `MEMORY PURGE`: releases free memory now, which the host otherwise does periodically.

@@ -8,6 +8,7 @@
 mod backup;
 mod blocking;
 mod client;
+mod client_filter;
 mod client_help;
 mod client_line;
 mod cluster;

@@ -150,7 +150,7 @@ pub(super) fn cut_links(side: Side) -> Outcome {
         reply.length(count);
     });
     Outcome::Ask(
-        Query::Summary { histograms: false },
+        Query::Summary { in_detail: false },
         finish.reaching(Reach::First),
     )
 }
@@ -176,7 +176,7 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         reply_role(shard, report(answers), is_readonly, reply);
     });
     Ok(Outcome::Ask(
-        Query::Summary { histograms: false },
+        Query::Summary { in_detail: false },
         finish.reaching(Reach::First),
     ))
 }
@@ -354,7 +354,7 @@ fn token(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answe
         }
     });
     Ok(Outcome::Ask(
-        Query::Summary { histograms: false },
+        Query::Summary { in_detail: false },
         finish.reaching(Reach::First),
     ))
 }

@@ -1,6 +1,7 @@
 //! Commands that list scopes (key prefixes with one writer each) and move them between members.
 
-use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is};
+use super::client::is_printable;
+use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is, text};
 use crate::clients::{Session, State};
 use crate::exec::Unit;
 use crate::exec::control::ControlRequest;
@@ -13,6 +14,7 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::domain::NamedChange;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::Addressee;
+use kevy_proto::log::units::ClientDetails;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const SCOPES: NodeCommand = NodeCommand {
@@ -46,6 +48,18 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "scope",
         subcommands: &[
+            NodeCommand {
+                name: "client",
+                arity: 6,
+                flags: ALWAYS
+                    .with(Flags::NOSCRIPT)
+                    .with(Flags::ALLOW_BUSY)
+                    .with(Flags::NO_MULTI),
+                summary: "An internal command with which a member names the client whose commands it forwards.",
+                syntax: "address name library version",
+                run: name_forwarded_client,
+                ..SCOPES
+            },
             NodeCommand {
                 name: "library",
                 arity: -4,
@@ -229,6 +243,28 @@ fn no_forward(
     }
     (session.forwarded.is_off, session.forwarded.is_link) = (true, args.len() == 3);
     session.has_failed_watch |= session.forwarded.watch.take().is_some();
+    super::ok(session, reply)
+}
+
+/// Gives a member's link the details of its client, for the history and for the load of applications.
+fn name_forwarded_client(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    if !session.forwarded.is_off {
+        return Err(NOT_A_LINK);
+    } else if args.at(2).len() > ClientDetails::FIELD_BYTES
+        || !args.skip(3).iter().all(is_printable)
+    {
+        return Err(ErrorReply::Syntax);
+    }
+    shard.clients.prepare_for_new_details(&shard.env, session);
+    session.forwarded.origin = Some(text(args.at(2)).into());
+    let client = &mut session.client;
+    [client.name, client.library_name, client.library_version] =
+        [3, 4, 5].map(|at| args.at(at).to_vec());
     super::ok(session, reply)
 }
 

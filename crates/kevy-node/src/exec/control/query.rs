@@ -3,7 +3,8 @@
 use super::ControlRequest;
 use super::summary::Summary;
 use crate::base::{Reply, Slot};
-use crate::clients::{PauseMode, Session};
+use crate::clients::PauseMode;
+use crate::clients::filter::ClientFilter;
 use crate::durability::SaveKind;
 use crate::metrics::Histograms;
 use crate::replication::{ReplicaQuestion, ReplicationReport, RoleRequest};
@@ -20,8 +21,8 @@ use std::time::Duration;
 pub(crate) enum Query {
     /// Report the shard's counters (`INFO`).
     Summary {
-        /// Whether to include the command histograms.
-        histograms: bool,
+        /// Whether to include the command histograms, and to bring the load of applications up to date.
+        in_detail: bool,
     },
     /// List the sessions that match the filter (`CLIENT LIST`).
     Clients(ClientFilter),
@@ -166,63 +167,6 @@ impl Answer {
             _ => 0,
         };
         answers.iter().map(count).sum()
-    }
-}
-
-/// Selects sessions for `CLIENT LIST` and `CLIENT KILL`.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ClientFilter {
-    /// These ids; all if empty.
-    pub ids: Vec<u64>,
-    /// Only the client with this remote address.
-    pub address: Option<String>,
-    /// Only clients of this local address.
-    pub local_address: Option<String>,
-    /// A connection to exclude.
-    pub except: Option<ConnectionId>,
-    /// Only subscribers if true, and only non-subscribers if false.
-    pub subscribed: Option<bool>,
-    /// The filter names a client type that kevy does not have, so it matches nothing.
-    pub none: bool,
-    /// Only those that have been connected for at least this many seconds.
-    pub min_age_seconds: u32,
-}
-
-impl ClientFilter {
-    /// Narrows the filter to a client type as Redis names them.
-    ///
-    /// # Errors
-    /// If Redis has no such type.
-    pub(crate) fn set_type(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => self.subscribed = Some(false),
-            b"pubsub" => self.subscribed = Some(true),
-            b"master" | b"replica" | b"slave" => self.none = true,
-            _ => {
-                return Err(ErrorReply::quoting("ERR Unknown client type '", name, "'"));
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn suits(&self, session: &Session, now: Instant) -> bool {
-        let age = now.saturating_since(session.client.since.monotonic);
-        !self.none
-            && (self.subscribed.is_none() || !session.sync.is_replica)
-            && self
-                .subscribed
-                .is_none_or(|subscribed| subscribed == session.subscribed.any())
-            && (self.ids.is_empty() || self.ids.contains(&session.id.0))
-            && self
-                .address
-                .as_ref()
-                .is_none_or(|address| *address == session.peer.address)
-            && self
-                .local_address
-                .as_ref()
-                .is_none_or(|address| *address == session.peer.local_address)
-            && age.as_secs() >= self.min_age_seconds.into()
-            && self.except != Some(session.id)
     }
 }
 

@@ -211,7 +211,7 @@ impl Shard {
             }
             self.note_time(call.hash, call.took);
             let args = call.request.args();
-            self.count_job(&session, call.index, args, call.took);
+            self.count_job(&mut session, call.index, args, call.took);
             self.count_for_keys(call.index, args, call.took, call.reply_bytes);
         }
         // A reply that is not sent cannot exceed the output limit.
@@ -239,11 +239,12 @@ impl Shard {
     /// Adds the time of a job to the statistics and the slow log.
     pub(super) fn count_job(
         &mut self,
-        session: &Session,
+        session: &mut Session,
         index: usize,
         args: Args<'_>,
         took: Duration,
     ) {
+        session.client.time += took;
         self.metrics.count_time_of(&self.env, index, took, 1);
         let client = (session.peer.address.as_str(), &session.client.name[..]);
         self.metrics.log_slow_job(&self.env, client, args, took);

@@ -284,7 +284,7 @@ impl Shard {
     pub(in crate::exec) fn commit_speculation(
         &mut self,
         unit: &mut Unit,
-        session: &Session,
+        session: &mut Session,
         found: Found,
         call: Call<'_>,
     ) -> Option<BytesMut> {

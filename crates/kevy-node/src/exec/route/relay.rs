@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use kevy_proto::command;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Args, Encoder};
+use std::sync::Arc;
 
 impl Shard {
     /// Sends a request to `member`, and reserves a position for its reply.
@@ -52,7 +53,9 @@ impl Shard {
         let (libraries, now) = (&self.scripts, self.env.now().monotonic);
         let (number, version) = (session.begin_reply(), session.client.version);
         let database = session.selection.database;
+        let client = Arc::clone(self.clients.logged_client(session));
         let write = |link: &mut Link| {
+            link.use_client(&client);
             link.use_version(version);
             link.use_database(database);
             if needs_libraries {

@@ -13,6 +13,7 @@ use crate::store::{BlockedRequest, Dependencies, KeyRef};
 use bytes::BytesMut;
 use kevy_engine::Awaited;
 use kevy_engine::{Command, Wait};
+use kevy_log::commit_groups::Sender;
 use kevy_proto::command::Keys;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
@@ -73,7 +74,7 @@ impl Shard {
 
     fn enqueue_waiter(
         &mut self,
-        session: &Session,
+        session: &mut Session,
         call: Call<'_>,
         wait: Wait,
     ) -> Arc<BlockedRequest> {
@@ -86,6 +87,8 @@ impl Shard {
         debug_assert!(needs == Needs::Store || self.stores.has_global_lock());
         let waiter = Arc::new(BlockedRequest {
             connection: session.id,
+            client: Arc::clone(self.clients.logged_client(session)),
+            unit_number: session.client.take_unit_numbers(1),
             home: self.env.id(),
             command: call.command,
             request: wait
@@ -252,6 +255,13 @@ impl Shard {
         {
             return;
         }
+        let sender = Sender {
+            client: &waiter.client,
+            command: waiter.command.name,
+            number: Some(waiter.unit_number),
+            is_transaction: false,
+        };
+        self.set_sender(unit, sender);
         *is_waiting = false;
         for id in &waiter.stores {
             if self.stores.reaches(*id) {

@@ -14,6 +14,7 @@ pub(super) mod preload;
 pub(super) mod renames;
 pub(super) mod replica_window;
 pub(super) mod scan;
+mod senders;
 mod sharded;
 mod shared_indexes;
 pub(super) mod single_key;

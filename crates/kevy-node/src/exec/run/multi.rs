@@ -105,9 +105,12 @@ impl Shard {
         let mut reads = Vec::new();
         let may_defer =
             session.may_use_jobs() && handlers.all(|handler| matches!(handler, Handler::Engine(_)));
+        let number = session.client.take_unit_numbers(1);
         for queued in queue.iter() {
             let reads = may_defer.then_some(&mut reads);
             questions.extend(self.run_queued(unit, session, queued, (reply, reads)));
+            let command = self.commands.all()[queued.index].full_name;
+            self.set_session_as_sender(unit, session, command, Some(number));
             if self.exec.is_stopped {
                 // A shutdown has abandoned a script, which discards the whole transaction.
                 questions.clear();

@@ -80,6 +80,13 @@ impl Shard {
         unit.plan = plan;
         if is_flush && ran.is_ok() {
             self.clients.invalidate_all_caches(&self.env);
+            // A script may flush in a loop, so repetitions are left out.
+            if !unit
+                .flushes
+                .contains(&(command.name, unit.selection.database))
+            {
+                unit.flushes.push((command.name, unit.selection.database));
+            }
         } else if is_everywhere && command.group == kevy_engine::search::MODULE.group {
             self.depend_on_read(unit, None, call);
             self.env.keep_alives().note_progress(self.env.clock());

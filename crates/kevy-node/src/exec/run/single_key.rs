@@ -144,6 +144,9 @@ impl Shard {
                 self.depend_on_key(unit, id, Some(session.selection.database), args.at(1));
             }
             self.run_usual(unit, session, id, request.found, args);
+            if request.traits.may_write {
+                self.set_sender_in(id, session);
+            }
             let end = request.end;
             let is_done = (ends_at_write && request.traits.may_write)
                 || unit.reply_limit.is_exceeded

@@ -33,6 +33,8 @@ pub(in crate::exec) struct Unit {
     /// The request has run a write command. If key prefixes have their own writers (scopes), its reply waits for the members that
     /// replicate them.
     pub(in crate::exec) has_written: bool,
+    /// The flushes and swaps of the running command, each with the selected database, until the server's log has named their client.
+    pub(super) flushes: Vec<(&'static str, u32)>,
     /// A scratch buffer for the positions of a command's keys.
     pub(in crate::exec) key_positions: Vec<usize>,
     /// The database of the running command.

@@ -3,6 +3,7 @@
 use crate::base::Slot;
 use crate::scripting::Scripts;
 use bytes::{Buf, BytesMut};
+use kevy_log::clients::Client;
 use kevy_member::group::Definitions;
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::ConnectionId;
@@ -47,6 +48,8 @@ pub(crate) struct Link {
     expected: VecDeque<Expected>,
     version: RespVersion,
     database: u32,
+    /// The number under which the log names the client whose details were last sent.
+    named: u64,
     scripts: BTreeSet<[u8; 40]>,
     /// The version of the function libraries that was last sent to the member, and when.
     libraries: Option<(u64, Instant)>,
@@ -80,6 +83,7 @@ impl Link {
             expected: VecDeque::from([Expected::Greeting]),
             version: RespVersion::V2,
             database: 0,
+            named: 0,
             scripts: BTreeSet::new(),
             libraries: None,
             has_refused_library: false,
@@ -111,6 +115,19 @@ impl Link {
     pub(crate) fn use_database(&mut self, database: u32) {
         if std::mem::replace(&mut self.database, database) != database {
             self.send(&[b"SELECT", database.to_string().as_bytes()], None);
+        }
+    }
+
+    /// Sends the details of the client, if they have changed. A member of release 0.2.1 refuses them, which does no harm.
+    pub(crate) fn use_client(&mut self, client: &Client) {
+        if std::mem::replace(&mut self.named, client.number()) != client.number() {
+            let it = client.details();
+            self.send(
+                &[
+                    b"SCOPE", b"CLIENT", it.address, it.name, it.library, it.version,
+                ],
+                None,
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! `INFO commandstats`, `errorstats` and `latencystats`.
+//! `INFO commandstats`, `errorstats`, `latencystats` and `clientstats`.
 
 use super::Total;
 use crate::metrics::{CommandStats, Histogram, Histograms};
@@ -6,6 +6,24 @@ use crate::shard::Shard;
 use kevy_config::monitoring::Percentile;
 use std::collections::BTreeMap;
 use std::fmt::Write;
+
+/// The load of each application. Clients split a row at `,` and `=`, so a name has those percent-encoded.
+pub(super) fn client_stats(shard: &Shard, _: &Total) -> String {
+    let mut text = "# Clientstats\r\n".to_owned();
+    for (number, (name, load)) in shard.clients.applications().into_iter().enumerate() {
+        let name = (name.replace('%', "%25").replace(',', "%2C")).replace('=', "%3D");
+        _ = write!(
+            text,
+            "clientstat{number}:name={},commands={},usec={},input_bytes={},output_bytes={}\r\n",
+            name.replace(char::is_control, "?"),
+            load.commands,
+            load.micros,
+            load.input_bytes,
+            load.output_bytes
+        );
+    }
+    text
+}
 
 /// Calls, durations and errors of each command.
 pub(super) fn command_stats(shard: &Shard, total: &Total) -> String {
