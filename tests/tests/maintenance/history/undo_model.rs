@@ -31,6 +31,8 @@ struct Expected {
     is_written: bool,
     /// A later flush counts as a write unless the log shows that the key was absent.
     may_count_as_written: bool,
+    /// The keys between which and this one the mistake has moved a value.
+    partners: Vec<Place>,
 }
 
 fn places() -> impl Iterator<Item = Place> {
@@ -162,11 +164,18 @@ fn make_mistake(
         let (before, (line, written)) = (application.view(), application.write());
         for place in written.iter().filter(|place| place.1.starts_with(prefix)) {
             let old = before.get(place).cloned();
-            expected.entry(*place).or_insert(Expected {
+            let key = expected.entry(*place).or_insert(Expected {
                 old,
                 is_written: false,
                 may_count_as_written: false,
+                partners: Vec::new(),
             });
+            key.partners
+                .extend(written.iter().filter(|other| match line.split(' ').next() {
+                    Some("RENAME" | "MOVE") => *other != place,
+                    Some("SWAPDB") => **other == (1 - place.0, place.1),
+                    _ => false,
+                }));
         }
         lines.push(format!("mistake: {line}"));
     }
@@ -208,6 +217,8 @@ fn check(server: &Server, seed: u64, is_mutant: bool) -> Result<usize, String> {
     let mut application = application.into_inner().expect("no thread has failed");
     let (after, mut changed) = (application.view(), 0);
     let names = |place: &Place| (ended.stdout).contains(&format!("  db{} {}\n", place.0, place.1));
+    let is_any_written = !application.concurrent.is_empty()
+        || (expected.values()).any(|key| key.is_written || key.may_count_as_written);
     for place in places() {
         let is_named = names(&place);
         let (stays, found) = (before.get(&place), after.get(&place));
@@ -218,6 +229,8 @@ fn check(server: &Server, seed: u64, is_mutant: bool) -> Result<usize, String> {
             (None, Some(key)) if key.is_written => {
                 found == stays && (is_named || key.old.is_none())
             }
+            // A move is undone whole or not at all.
+            (None, Some(key)) if key.partners.iter().any(names) => found == stays && is_any_written,
             (None, Some(key)) if is_named => found == stays && key.may_count_as_written,
             (None, Some(key)) => found == key.old.as_ref(),
         };
