@@ -30,11 +30,11 @@ pub struct Client {
 impl Client {
     /// A client with a `number` that no other client of its process has, and that is not 0.
     pub fn new(number: u64, details: ClientDetails<'_>) -> Self {
-        let mut encoded = BytesMut::new();
+        let mut encoded = Vec::new();
         details.encode(number, &mut encoded);
         Self {
             number,
-            details: encoded[..].into(),
+            details: encoded.into(),
             window: AtomicU64::new(0),
             scopes: Default::default(),
         }
@@ -56,6 +56,9 @@ impl Client {
     #[inline]
     fn note_named(&self, window: u64, scopes: u128) -> bool {
         let is_logged = self.window.load(Relaxed) == window;
+        if is_logged && scopes == 0 {
+            return false;
+        }
         let mut lacks_scope = false;
         for (known, wanted) in (self.scopes.iter()).zip([scopes as u64, (scopes >> 64) as u64]) {
             let before = known.load(Relaxed) * u64::from(is_logged);
@@ -91,8 +94,8 @@ pub struct ClientTable {
     /// The clients of other servers.
     received: RecentClients<Client>,
     /// Buffers for the words of a label.
-    runs: BytesMut,
-    details: BytesMut,
+    runs: Vec<u8>,
+    details: Vec<u8>,
 }
 
 impl ClientTable {
@@ -104,8 +107,8 @@ impl ClientTable {
             segment: 0,
             end: 0,
             received: RecentClients::new(REMEMBERED_CLIENTS),
-            runs: BytesMut::new(),
-            details: BytesMut::new(),
+            runs: Vec::new(),
+            details: Vec::new(),
         }
     }
 
@@ -129,7 +132,7 @@ impl ClientTable {
         &mut self,
         runs: impl FnOnce(&mut dyn FnMut(Option<&Client>, Run<'static>)),
         streams: Streams<'_>,
-        out: &mut BytesMut,
+        out: &mut Vec<u8>,
     ) {
         self.runs.clear();
         self.details.clear();
@@ -221,8 +224,8 @@ mod tests {
     use kevy_proto::log::{Entries, Entry};
 
     /// The label with which `table` logs a write of `client` to these scopes.
-    fn label(table: &mut ClientTable, client: &Client, scopes: u128) -> BytesMut {
-        let (mut label, mut run) = (BytesMut::new(), Run::of_server(1));
+    fn label(table: &mut ClientTable, client: &Client, scopes: u128) -> Vec<u8> {
+        let (mut label, mut run) = (Vec::new(), Run::of_server(1));
         run.client = client.number();
         let streams = Streams { scopes, key: b"" };
         table.push_label(|push| push(Some(client), run), streams, &mut label);

@@ -1,7 +1,6 @@
 //! Reads and prints logged effects, for `kevy log` and `kevy undo`.
 
 use super::time::show;
-use bytes::BytesMut;
 use kevy_log::clients::RecentClients;
 use kevy_log::history::{Cause, Changes};
 use kevy_proto::log::units::ClientDetails;
@@ -72,7 +71,7 @@ pub(super) struct Sent<'a> {
 }
 
 /// The details of the clients that a log has named so far.
-pub(super) struct Clients(RecentClients<BytesMut>);
+pub(super) struct Clients(RecentClients<Vec<u8>>);
 
 impl Clients {
     pub(super) fn new() -> Self {
@@ -89,7 +88,7 @@ impl Clients {
         let server = changes.label().map_or(0, |label| label.server());
         if let Some(label) = changes.label() {
             for (number, details) in label.clients() {
-                let mut encoded = BytesMut::new();
+                let mut encoded = Vec::new();
                 details.encode(number, &mut encoded);
                 self.0.insert((server, number), encoded);
             }

@@ -2,6 +2,7 @@
 
 mod clients;
 mod copies;
+mod damage;
 mod erasure;
 mod merge;
 mod merge_model;
@@ -223,10 +224,14 @@ fn the_log_is_filtered_and_keeps_keys_and_values_as_text() {
         .map(|line| line.splitn(3, ' ').collect::<Vec<_>>())
         .collect();
     assert_eq!(
-        lines.iter().map(|words| words[2]).collect::<Vec<_>>(),
+        Vec::from_iter(
+            lines
+                .iter()
+                .filter_map(|words| words[2].split(" by addr=").next())
+        ),
         [
-            "db0 SET \"k\u{e9}y\\n\\x1b[2J\" \"a \\\"b\\\"\"",
-            "db0 FLUSHDB"
+            "db0 SET \"k\u{e9}y\\n\\x1b[2J\" \"a \\\"b\\\"\" (SET",
+            "db0 FLUSHDB (FLUSHDB"
         ]
     );
     assert_eq!(
@@ -452,50 +457,4 @@ fn a_full_sync_survives_a_crash_and_is_saved_as_received_with_equal_threads() {
             .start_in(replica.stop(Signal::KILL).1);
         assert_eq!(restarted.connect().run("DEBUG DIGEST"), expected);
     }
-}
-
-#[test]
-fn check_fails_on_a_damaged_file_of_the_history() {
-    let server = Spec::threads(2).durable().start();
-    server.connect().run("SET key 1");
-    server.connect().run("SAVE");
-    poll(|| {
-        (files(server.directory(), "zst").len() == 2
-            && files(server.directory(), "kept").len() == 1)
-            .then_some(())
-    })
-    .unwrap();
-    let (_, directory) = server.stop(Signal::TERM);
-    let check = || run_kevy(&["check", text(directory.path())], &[]);
-    assert_eq!(check().code, Some(0));
-    let (path, bytes) = files(directory.path(), "zst").pop_last().unwrap();
-    fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
-    let ended = check();
-    assert!(
-        ended.code == Some(1) && ended.stdout.contains("compressed data is damaged"),
-        "{ended:?}"
-    );
-}
-
-#[test]
-fn the_latest_state_is_refused_if_damage_hides_it() {
-    let server = Spec::threads(2).durable().start();
-    for line in ["SET kept 1", "SET damaged 1", "SET later 1"] {
-        server.connect().run(line);
-        server.connect().run("WAITAOF 1 0 0");
-    }
-    let (_, directory) = server.stop(Signal::TERM);
-    for (path, mut bytes) in files(directory.path(), "log") {
-        if let Some(at) = bytes.windows(7).position(|word| word == b"damaged") {
-            bytes[at] ^= 1;
-            fs::write(path, bytes).unwrap();
-        }
-    }
-    let ended = restore(directory.path(), &["--until", "latest", "--commands", "-"]);
-    assert_eq!(ended.code, Some(1), "{ended:?}");
-    let (_, time) = ended.stderr.trim().rsplit_once("--until ").unwrap();
-    assert_eq!(
-        keys(&restored(directory.path(), &["--until", time])),
-        "kept"
-    );
 }

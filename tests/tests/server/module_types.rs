@@ -74,7 +74,7 @@ fn values_survive_a_crash_a_restore_and_an_embedded_store() {
     let log = run_kevy(&["log", from, "--command", "bf.add"], &[]).stdout;
     let line = log
         .lines()
-        .find(|line| line.ends_with("BF.ADD x:filter mistake"))
+        .find(|line| line.contains("BF.ADD x:filter mistake ("))
         .expect(&log);
     let position = line.split(' ').nth(1).unwrap();
     let ended = run_kevy(

@@ -53,7 +53,7 @@ pub struct Closed {
     stores: Vec<Records>,
     used: usize,
     /// The encoded label that names the clients of the writes, or nothing.
-    label: BytesMut,
+    label: Vec<u8>,
 }
 
 impl<N: Default> Lanes<N> {

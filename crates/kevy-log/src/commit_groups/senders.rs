@@ -35,13 +35,31 @@ impl Senders {
     /// Notes that the writes from the last noted one up to `end` come from `sender`.
     #[inline]
     pub(super) fn push(&mut self, sender: Sender<'_>, end: u64) {
+        let each = end - std::mem::replace(&mut self.count, end);
+        match self.runs.last_mut() {
+            // A pipeline mostly repeats its command.
+            Some((_, last))
+                if sender.number.is_none()
+                    && last.number.is_none()
+                    && last.each == each
+                    && last.client == sender.client.number()
+                    && std::ptr::eq(last.command, sender.command) =>
+            {
+                last.units += 1;
+            }
+            _ => self.push_run(sender, each),
+        }
+    }
+
+    #[inline(never)]
+    fn push_run(&mut self, sender: Sender<'_>, each: u64) {
         let run = Run {
             client: sender.client.number(),
             command: sender.command,
             number: sender.number,
             is_transaction: sender.is_transaction,
             units: 1,
-            each: end - std::mem::replace(&mut self.count, end),
+            each,
         };
         if !self.absorb(&run) {
             self.runs.push((Some(Arc::clone(sender.client)), run));

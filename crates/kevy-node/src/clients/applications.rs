@@ -151,18 +151,23 @@ impl Clients {
     /// The session's client, as the log names it.
     #[inline]
     pub(crate) fn logged_client<'a>(&self, session: &'a mut Session) -> &'a Arc<Client> {
-        let client = &mut session.client;
-        client.logged.get_or_insert_with(|| {
-            let origin = session.forwarded.origin.as_deref();
-            let details = ClientDetails {
-                address: origin.unwrap_or(&session.peer.address).as_bytes(),
-                name: &client.name,
-                library: &client.library_name,
-                version: &client.library_version,
-            };
-            let number = self.shared.logged_clients.fetch_add(1, Relaxed) + 1;
-            Arc::new(Client::new(number, details))
-        })
+        match session.client.logged {
+            Some(ref client) => client,
+            None => self.number_client(session),
+        }
+    }
+
+    #[cold]
+    fn number_client<'a>(&self, session: &'a mut Session) -> &'a Arc<Client> {
+        let (client, origin) = (&mut session.client, session.forwarded.origin.as_deref());
+        let details = ClientDetails {
+            address: origin.unwrap_or(&session.peer.address).as_bytes(),
+            name: &client.name,
+            library: &client.library_name,
+            version: &client.library_version,
+        };
+        let number = self.shared.logged_clients.fetch_add(1, Relaxed) + 1;
+        client.logged.insert(Arc::new(Client::new(number, details)))
     }
 }
 

@@ -10,13 +10,14 @@
 //! The runs cover the entry's other requests, in order. The label has the form of those for keyspace events, so older releases pass it on
 //! and otherwise ignore it. Its key selects a scope.
 
-use super::{Entries, Requests, push_encoded_effects, push_number};
+use super::{Entries, Requests, push_encoded_effects};
 use crate::log::LABEL;
 use crate::resp::Args;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::fmt;
+use unsigned_varint::encode;
 
 /// The first byte of the runs. It is no digit, which tells this label from the others.
 const FORMAT: u8 = 1;
@@ -62,7 +63,8 @@ impl Run<'_> {
     /// Extends this run by the `next` one, if it can describe both. Returns whether it has.
     #[inline]
     pub fn absorb(&mut self, next: &Self) -> bool {
-        let is_alike = (self.client, self.number) == (next.client, next.number)
+        let is_alike = self.client == next.client
+            && self.number == next.number
             && (self.number.is_some() || self.each == next.each)
             && self.is_transaction == next.is_transaction
             && is_same(self.command, next.command);
@@ -98,7 +100,7 @@ impl<'a> ClientDetails<'a> {
     pub const FIELD_BYTES: usize = 256;
 
     /// Appends the details of the client with this number, as a label has them.
-    pub fn encode(&self, client: u64, out: &mut BytesMut) {
+    pub fn encode(&self, client: u64, out: &mut Vec<u8>) {
         push_number(out, client);
         for field in [self.address, self.name, self.library, self.version] {
             push_word(out, &field[..field.len().min(Self::FIELD_BYTES)]);
@@ -135,9 +137,21 @@ impl fmt::Display for ClientDetails<'_> {
     }
 }
 
-fn push_word(out: &mut BytesMut, word: &[u8]) {
+/// A label is made of single bytes, mostly, which a `Vec` takes faster than the `BytesMut` of an entry does.
+#[inline]
+fn push_number(out: &mut Vec<u8>, number: u64) {
+    match number {
+        ..0x80 => out.push(number as u8),
+        _ => out.extend_from_slice(encode::u64(number, &mut encode::u64_buffer())),
+    }
+}
+
+#[inline]
+fn push_word(out: &mut Vec<u8>, word: &[u8]) {
     push_number(out, word.len() as u64);
-    out.extend_from_slice(word);
+    if !word.is_empty() {
+        out.extend_from_slice(word);
+    }
 }
 
 impl<'a> Entries<'a> {
@@ -153,7 +167,7 @@ impl<'a> Entries<'a> {
 /// Encodes the runs of a label.
 #[derive(Debug)]
 pub struct RunWriter<'a> {
-    out: &'a mut BytesMut,
+    out: &'a mut Vec<u8>,
     previous: Run<'a>,
     number: u32,
 }
@@ -161,7 +175,7 @@ pub struct RunWriter<'a> {
 impl<'a> RunWriter<'a> {
     /// Begins the runs in `out`. `server` identifies the process that has numbered the clients.
     #[inline]
-    pub fn new(server: u32, out: &'a mut BytesMut) -> Self {
+    pub fn new(server: u32, out: &'a mut Vec<u8>) -> Self {
         let [a, b, c, d] = server.to_le_bytes();
         out.extend_from_slice(&[FORMAT, a, b, c, d]);
         Self {
@@ -185,7 +199,7 @@ impl<'a> RunWriter<'a> {
             | (u8::from(run.is_transaction) * IS_TRANSACTION)
             | (u8::from(run.each != 1) * HAS_EACH)
             | (units << UNITS_SHIFT);
-        self.out.extend_from_slice(&[flags]);
+        self.out.push(flags);
         if has_client {
             push_number(self.out, run.client);
         }
@@ -209,11 +223,12 @@ impl<'a> RunWriter<'a> {
 
 /// Appends the label, as one request. `runs` comes from a [`RunWriter`], and `clients` from [`ClientDetails::encode`].
 #[inline]
-pub fn push_units(out: &mut BytesMut, key: &[u8], runs: &[u8], clients: &[u8]) {
-    out.extend_from_slice(&[WORDS]);
-    for word in [LABEL, key, runs, clients] {
-        push_word(out, word);
-    }
+pub fn push_units(out: &mut Vec<u8>, key: &[u8], runs: &[u8], clients: &[u8]) {
+    out.push(WORDS);
+    push_word(out, LABEL);
+    push_word(out, key);
+    push_word(out, runs);
+    push_word(out, clients);
 }
 
 /// The unit to which a request belongs.
@@ -329,8 +344,14 @@ impl<'a> Units<'a> {
 
     /// Appends the entry, with the encoded details of further clients in its label.
     pub fn push_entry_with(&self, clients: &[u8], out: &mut BytesMut) {
-        push_encoded_effects(out, &Requests::encoded(self.count + 1, &[]));
-        push_units(out, self.key, self.runs, &[self.clients, clients].concat());
+        let mut label = Vec::new();
+        push_units(
+            &mut label,
+            self.key,
+            self.runs,
+            &[self.clients, clients].concat(),
+        );
+        push_encoded_effects(out, &Requests::encoded(self.count + 1, &label));
         for requests in self.others {
             out.extend_from_slice(requests);
         }
@@ -367,17 +388,17 @@ pub fn push_selected_units(
             None => kept.push(unit),
         }
     });
-    let label = label.filter(|_| !kept.is_empty());
-    count += u64::from(label.is_some());
-    push_encoded_effects(out, &Requests::encoded(count, &[]));
-    if let Some(label) = label {
+    let mut new_label = Vec::new();
+    if let Some(label) = label.filter(|_| !kept.is_empty()) {
         kept.dedup_by(|next, last| last.run.absorb(&next.run));
-        let mut runs = BytesMut::new();
+        let mut runs = Vec::new();
         let mut writer = RunWriter::new(label.server(), &mut runs);
         kept.iter().for_each(|unit| writer.push(unit.run));
         // The details of all clients stay, since the writer takes them for sent in each scope of the entry.
-        push_units(out, key, &runs, label.clients);
+        push_units(&mut new_label, key, &runs, label.clients);
+        count += 1;
     }
+    push_encoded_effects(out, &Requests::encoded(count, &new_label));
     out.extend_from_slice(&selected);
 }
 
@@ -416,7 +437,7 @@ mod tests {
     /// An entry whose requests are `DEL 0`, `DEL 1` and so on, followed by their label.
     fn entry(runs: &[Run<'_>]) -> BytesMut {
         let count = runs.iter().map(|run| run.units * run.each).sum();
-        let (mut out, mut encoded, mut clients) = Default::default();
+        let (mut out, mut label, mut encoded, mut clients) = Default::default();
         push_encoded_effects(&mut out, &Requests::encoded(count + 1, &[]));
         for at in 0..count {
             let request = RequestBuffer::from_slices([b"DEL", at.to_string().as_bytes()]);
@@ -430,7 +451,8 @@ mod tests {
             ..ClientDetails::default()
         }
         .encode(300, &mut clients);
-        push_units(&mut out, b"", &encoded, &clients);
+        push_units(&mut label, b"", &encoded, &clients);
+        out.extend_from_slice(&label);
         out
     }
 

@@ -341,7 +341,7 @@ impl Undo {
         };
         writing.targets.evictions = 0;
         let left = writing.write_definitions()?;
-        writing.write_keys(mode, groups.iter().map(Vec::as_slice))?;
+        writing.write_all(mode, groups)?;
         if let Some(prefix) = &self.copy_to {
             let mut keys = writing.targets.all_actions(groups, false, writing.clock);
             keys.retain(|(key, action)| {
@@ -350,10 +350,8 @@ impl Undo {
             });
             let singles = keys.into_iter().map(|(key, _)| std::slice::from_ref(key));
             writing.write_keys(Mode::Copy(prefix.as_encoded_bytes()), singles)?;
+            writing.writers.sync()?;
         }
-        writing.writers.sync()?;
-        // This only counts the last evictions, so a failure does not matter.
-        _ = writing.history.read(&mut writing.targets);
         Ok(left)
     }
 }

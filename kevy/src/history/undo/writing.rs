@@ -172,6 +172,26 @@ impl Writing<'_> {
             .collect()
     }
 
+    /// Writes all groups, and those again that were held back by a key which the application has deleted meanwhile.
+    pub(super) fn write_all(&mut self, mode: Mode<'_>, groups: &[Vec<Key>]) -> Outcome<()> {
+        let groups: Vec<_> = groups.iter().map(Vec::as_slice).collect();
+        for _ in 0..MOST_ROUNDS {
+            self.write_keys(mode, groups.iter().copied())?;
+            self.writers.sync()?;
+            // The rest of the log also has the last evictions. Nothing depends on it, so a failure does not matter.
+            _ = self.history.read(&mut self.targets);
+            if self.remaining(mode, &groups).is_empty() {
+                return Ok(());
+            }
+        }
+        self.fail(
+            mode,
+            &groups,
+            "keys that they were moved to are written and deleted all the time",
+        );
+        Ok(())
+    }
+
     /// Writes the keys of `groups`. A scope whose writer fails does not keep the others from being written.
     pub(super) fn write_keys<'k>(
         &mut self,

@@ -17,7 +17,8 @@ pub(super) fn flat(reply: &Reply) -> String {
 
 /// Runs the commands before, of and after a mistake, which are separated by `|`. Returns the flags that choose the mistake.
 fn make_mistake(client: &mut Connection, story: &str) -> [String; 4] {
-    client.run("FLUSHALL");
+    // The snapshot keeps the undo from learning how an earlier story has used a list.
+    run_all(client, &["FLUSHALL", "SAVE"]);
     let mut times = story.split('|').map(|part| {
         run_all(client, &part.split(';').map(str::trim).collect::<Vec<_>>());
         now()
