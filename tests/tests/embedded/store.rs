@@ -166,7 +166,7 @@ fn followers_with_other_shards_get_large_values_and_their_renames() {
     let full_syncs = primary.count("sync_full");
     let before = primary.count("aof_current_size");
     contents::run(&mut client, "RENAME {a}1 {a}2");
-    assert!(primary.count("aof_current_size") - before < 100);
+    assert!(primary.count("aof_current_size") - before < 125);
     contents::run(&mut client, "RENAME b c");
     await_both();
     assert_eq!(primary.count("sync_full"), full_syncs);

@@ -56,7 +56,7 @@ fn small_records_rebuild_the_results_after_a_crash_and_on_a_replica() {
     fill(&primary);
     await_same(&primary, &replica);
     let bytes = derive(&primary);
-    assert!(bytes < 2000, "{bytes} bytes were logged");
+    assert!(bytes < 2400, "{bytes} bytes were logged");
     await_same(&primary, &replica);
     assert_eq!(primary.count("sync_full"), 0);
 

@@ -168,8 +168,8 @@ fn eviction_keeps_used_memory_at_the_limit() {
         "used_memory_dataset",
     ]
     .map(|name| field(&mut process, client, name));
-    assert!((496_000..=500_000).contains(&(used - uncounted)), "{used}");
-    assert!((471_000..=476_000).contains(&dataset), "{dataset}");
+    assert!((495_000..=500_000).contains(&(used - uncounted)), "{used}");
+    assert!((470_000..=476_000).contains(&dataset), "{dataset}");
 }
 
 #[test]
@@ -374,8 +374,8 @@ fn a_rename_within_a_shard_logs_no_value_and_notifies_for_both_keys() {
     let logged = field(&mut durable.process, client, "aof_current_size") - before;
     assert_eq!(
         logged,
-        53 + 35,
-        "a frame with DEL c and RENAME b c, and one that confirms it"
+        53 + 25 + 35,
+        "a frame with DEL c, RENAME b c and their label, and one that confirms it"
     );
     assert_eq!(durable.ask(watcher, "MULTI\r\nEXEC"), "+OK\r\n*-1\r\n");
     durable.ask(client, "RENAME {a}1 {a}2");
