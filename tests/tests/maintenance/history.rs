@@ -8,6 +8,7 @@ mod merge;
 mod merge_model;
 mod moves;
 mod relay;
+mod released;
 mod tracks;
 mod undo;
 mod undo_model;

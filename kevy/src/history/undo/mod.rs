@@ -74,7 +74,7 @@ pub(crate) struct Undo {
     /// Also overwrite what was written again since
     #[arg(long)]
     replace: bool,
-    /// Give hashes, sets, sorted sets, lists and streams that were written again since their old elements back, and keep the later writes
+    /// Give hashes, sets, sorted sets, lists, streams and counters that were written again since their old contents back, and keep the later writes
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
     /// Put the old value of a key that was written again since under its name with this prefix
@@ -345,7 +345,8 @@ impl Undo {
         if let Some(prefix) = &self.copy_to {
             let mut keys = writing.targets.all_actions(groups, false, writing.clock);
             keys.retain(|(key, action)| {
-                matches!(action, Action::Stay | Action::Hold)
+                (matches!(action, Action::Stay | Action::Hold)
+                    || writing.tally.conflicts.contains_key(*key))
                     && writing.targets.get(key).old.is_some()
             });
             let singles = keys.into_iter().map(|(key, _)| std::slice::from_ref(key));

@@ -72,18 +72,24 @@ fn names<'a>(actions: &'a [(&Key, Action)], wanted: Action) -> impl Iterator<Ite
     chosen.map(|(key, _)| name_of(key))
 }
 
-/// The names of a key's elements, each after that of the key.
-fn element_names<'a>(
-    (key, elements): (&'a Key, &'a Vec<Bytes>),
-) -> impl Iterator<Item = String> + 'a {
-    (elements.iter()).map(|element| format!("{} {}", name_of(key), Word(element)))
+/// The name of a key followed by those of these elements, unless there are none.
+fn element_names((key, elements): (&Key, &Vec<Bytes>)) -> Option<String> {
+    let names: Vec<_> = elements.iter().map(|it| Word(it).to_string()).collect();
+    (!names.is_empty()).then(|| format!("{} {}", name_of(key), names.join(" ")))
 }
 
 /// Whether `--merge` could repair a key that stays.
-fn may_merge(flags: &Undo, targets: &mut Targets<'_>, actions: &[(&Key, Action)]) -> bool {
+fn may_merge(
+    flags: &Undo,
+    targets: &mut Targets<'_>,
+    actions: &[(&Key, Action)],
+    clock: Clock,
+) -> bool {
     !flags.merge
-        && (actions.iter())
-            .any(|(key, action)| *action == Action::Stay && targets.get(key).is_collection)
+        && actions.iter().any(|(key, action)| {
+            let target = targets.get(key);
+            *action == Action::Stay && (target.is_collection || target.is_counter(clock))
+        })
 }
 
 /// Ends the list of effects, of which `listed` were printed.
@@ -160,11 +166,8 @@ impl Plan {
             Action::Stay | Action::Hold => {}
             Action::Merge => {
                 let (merge, _) = targets.plan_merge(key, clock);
-                *if merge.steps.is_empty() {
-                    &mut self.undone
-                } else {
-                    &mut self.merged
-                } += 1;
+                self.merged += u64::from(!merge.steps.is_empty());
+                self.undone += u64::from(merge.steps.is_empty() && merge.conflicts.is_empty());
                 self.conflicts
                     .extend(element_names((key, &merge.conflicts)));
                 self.unordered
@@ -251,16 +254,15 @@ pub(super) fn plan(
         section(CONFLICTS, &plan.conflicts, most);
         section("Written again since, and left as it is:", stays, most);
         section(HELD, names(&actions, Action::Hold), most);
-        if may_merge(flags, targets, &actions) {
+        if may_merge(flags, targets, &actions, clock) {
             say(
-                "With --merge, the collections among them get their old elements back, and keep the later writes.",
+                "With --merge, the collections and counters among them get their old contents back, and keep the later writes.",
             );
         }
     }
     let copies = flags.copy_to.is_some()
-        && actions
-            .iter()
-            .any(|(_, it)| matches!(it, Action::Stay | Action::Hold));
+        && (!plan.conflicts.is_empty()
+            || (actions.iter()).any(|(_, it)| matches!(it, Action::Stay | Action::Hold)));
     plan.restored + plan.removed + plan.merged > 0 || !reversals.is_empty() || copies
 }
 
@@ -277,7 +279,7 @@ fn what_stays(
         .all_actions(groups, flags.replace, writing.clock);
     section(
         CONFLICTS,
-        tally.conflicts.iter().flat_map(element_names),
+        tally.conflicts.iter().filter_map(element_names),
         usize::MAX,
     );
     let stays = definitions
@@ -287,15 +289,16 @@ fn what_stays(
     section("Written again since, and left as it is:", stays, usize::MAX);
     section(HELD, names(&actions, Action::Hold), usize::MAX);
     if definitions.is_empty()
+        && tally.conflicts.is_empty()
         && !actions
             .iter()
             .any(|(_, it)| matches!(it, Action::Stay | Action::Hold))
     {
-        return !tally.conflicts.is_empty();
+        return false;
     }
-    if may_merge(flags, &mut writing.targets, &actions) {
+    if may_merge(flags, &mut writing.targets, &actions, writing.clock) {
         say(format_args!(
-            "To give the collections among them their old elements back and keep the later writes, {again}, and add --merge."
+            "To give the collections and counters among them their old contents back and keep the later writes, {again}, and add --merge."
         ));
     }
     match &flags.copy_to {
@@ -305,6 +308,10 @@ fn what_stays(
             Word(prefix.as_encoded_bytes())
         )),
         None if flags.replace => say("To undo a move, choose both of its keys."),
+        // A plain --replace would also overwrite the keys that were merged.
+        None if flags.merge => say(format_args!(
+            "To get their old values, {again}, and add --copy-to PREFIX. To overwrite one key, give --match KEY --replace in place of --merge."
+        )),
         None => say(format_args!(
             "To get their old values, {again}, and add --copy-to PREFIX or --replace."
         )),
@@ -338,7 +345,7 @@ pub(super) fn outcome(
     );
     if let Some((path, count)) = writing.saved.summary() {
         say(format_args!(
-            "Saved {} in {}. `redis-cli --pipe` brings them back from there.",
+            "Saved {} in {}. `redis-cli --pipe` restores from that file.",
             counted(count, "replaced value"),
             path.display()
         ));

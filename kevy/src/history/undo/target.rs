@@ -1,6 +1,6 @@
 //! A key that a chosen effect has changed, and what has become of it since.
 
-use super::merge::{Merge, Present, Type, Writer};
+use super::merge::{Counter, Merge, Present, Type, Writer};
 use super::old_value::{Clock, KEY, OldValue, query, scratch_keyspace};
 use crate::client::items;
 use crate::history::change::{Change, request_of};
@@ -47,6 +47,8 @@ pub(super) struct Target {
     pub(super) is_followed: bool,
     /// It is set while a key that was written again can be merged.
     pub(super) merge: Option<Box<Merge>>,
+    /// It is set while a key that was written again may be a counter.
+    pub(super) counter: Option<Counter>,
     /// This run has sent a write of the key.
     pub(super) is_sent: bool,
 }
@@ -60,6 +62,7 @@ impl Target {
             is_collection: false,
             is_followed,
             merge: None,
+            counter: None,
             is_sent: false,
         }
     }
@@ -118,12 +121,27 @@ impl Target {
     }
 
     pub(super) fn stop_following(&mut self) {
-        (self.is_followed, self.merge) = (false, None);
+        (self.is_followed, self.merge, self.counter) = (false, None, None);
     }
 
     pub(super) fn finish(&mut self) {
         self.fate = Fate::Finished;
         self.stop_following();
+    }
+
+    /// Passes an effect to the key's counter, before the effect is noted.
+    pub(super) fn count(&mut self, change: Change<'_>, writer: Writer) {
+        if self.fate == Fate::Pending && !self.may_exist && writer == Writer::Application {
+            self.counter = self.old.as_ref().and_then(Counter::of);
+        }
+        self.counter
+            .take_if(|counter| !counter.take(change, writer));
+    }
+
+    /// Whether the key is a counter whose old count would not have expired.
+    pub(super) fn is_counter(&self, clock: Clock) -> bool {
+        self.counter.as_ref().is_some_and(Counter::is_proven)
+            && (self.old.as_ref()).is_some_and(|old| old.revive(clock).is_some())
     }
 
     /// Passes an effect to the key's merge, before it is applied to the `present` value. `before` is the fate that the effect has found.
@@ -187,6 +205,7 @@ impl Target {
         match self.fate {
             Fate::Pending => Action::Restore,
             Fate::Written if replaces => Action::Restore,
+            Fate::Written if self.is_followed && self.is_counter(clock) => Action::Merge,
             Fate::Written => match self.merge.as_mut().map(|it| it.is_possible(clock, present)) {
                 Some(true) => Action::Merge,
                 Some(false) | None => Action::Stay,

@@ -150,9 +150,12 @@ impl<'a> Targets<'a> {
     /// The plan for a key whose action is [`Action::Merge`], with the reply of `TYPE` that it expects.
     pub(super) fn plan_merge(&mut self, key: &Key, clock: Clock) -> (Plan, &'static str) {
         let (keyspace, place) = (&mut self.scratch, (key.0, &*key.1));
-        let merge = find(&mut self.keys, place).and_then(|target| target.merge.as_mut());
+        let target = find(&mut self.keys, place).expect("it is a target");
+        if let Some(counter) = &target.counter {
+            return (counter.plan(&Present { keyspace, place }), "string");
+        }
         let (merge, ends) = (
-            merge.expect("it can be merged"),
+            target.merge.as_mut().expect("it can be merged"),
             self.ends.get(key).copied(),
         );
         (
@@ -281,6 +284,7 @@ impl<'a> Targets<'a> {
         }
         let Some(target) = target else { return };
         let before = target.fate;
+        target.count(change, writer);
         match writer {
             Writer::Chosen => target.note_chosen(may_exist),
             Writer::ThisUndo if before == Fate::Written && self.choice.merges => {}
@@ -366,6 +370,7 @@ impl<'a> Targets<'a> {
         for extent in &extents {
             for (place, target) in within(&mut self.keys, extent) {
                 let (before, keyspace) = (target.fate, &mut self.scratch);
+                target.counter = None;
                 if is_chosen(place) {
                     target.note_chosen(is_swap);
                     target.follow(before, change, writer, &mut Present { keyspace, place });

@@ -3,6 +3,7 @@
 use super::undo::{log_at, position, run_all, start, undo, undone, values};
 use super::*;
 use kevy_tests::connection::{Connection, request};
+use kevy_tests::process::repository;
 use kevy_tests::replicas::{Node, await_same};
 use serde_json::Value;
 
@@ -331,64 +332,14 @@ fn the_server_log_names_the_client_of_a_flush_or_a_swap_and_a_name_stays_text() 
     }
 }
 
-fn copy_of_sample(name: &str) -> TempDir {
-    let (sample, copy) = (
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("data")
-            .join(name),
-        TempDir::new().expect("a directory"),
-    );
-    for file in sample.read_dir().expect("the sample exists").flatten() {
-        fs::copy(file.path(), copy.path().join(file.file_name())).expect("it is copied");
-    }
-    copy
-}
-
 /// The sample has the writes of [`write_units`].
 #[test]
 fn the_units_of_format_1_are_read() {
     let server = Spec::threads(1).durable().start();
     let expected = write_units(|| server.connect());
     assert_eq!(
-        units(&log(copy_of_sample("units-1").path(), &["--json"])),
+        units(&log(&repository().join("tests/data/units-1"), &["--json"])),
         expected
-    );
-}
-
-#[test]
-fn a_position_without_units_is_undone_only_if_it_is_narrowed_or_confirmed() {
-    let spec = Spec::threads(2)
-        .durable()
-        .arg("--history-pinned")
-        .arg("yes");
-    let server = spec.start_in(copy_of_sample("format-6"));
-    let (port, printed) = (server.port(), log_at(server.port(), &[]));
-    let positions: Vec<_> = printed
-        .lines()
-        .filter_map(|it| it.split(' ').nth(1))
-        .collect();
-    let shared = positions.windows(2).rfind(|it| it[0] == it[1]).unwrap()[0];
-    let refused = undo(port, &[shared, "--yes"]);
-    assert!(
-        refused.code == Some(1) && refused.stderr.contains("several clients"),
-        "{refused:?}"
-    );
-    assert!(
-        undo(port, &[shared, "--dry-run"])
-            .stdout
-            .contains("several clients")
-    );
-    for flags in [
-        &[shared, "--match", "*"][..],
-        &[&format!("{shared}..{shared}")],
-    ] {
-        let ended = undo(port, &[flags, &["--yes"]].concat());
-        assert!(matches!(ended.code, Some(0 | 4)), "{ended:?}");
-    }
-    let unnamed = run_kevy(&["log", "--port", &port.to_string(), "--client", "x"], &[]);
-    assert!(
-        unnamed.stderr.contains("does not name the clients"),
-        "{unnamed:?}"
     );
 }
 

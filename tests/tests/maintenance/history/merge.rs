@@ -43,7 +43,10 @@ const STORIES: &[(&str, &str, &str, &str)] = &[
     ("RPUSH k a b a | DEL k | RPUSH k c a d; LPOP k", "LRANGE k 0 -1", "a b a a d", ""),
     ("LPUSH k a b | DEL k | LPUSH k c d", "LRANGE k 0 -1", "d c b a", ""),
     ("LPUSH k a b | DEL k | LPUSH k c d; LPOP k", "LRANGE k 0 -1", "b a c", ""),
-    ("RPUSH k a b | RPUSH k junk a; LPOP k | RPUSH k c a", "LRANGE k 0 -1", "a b c a", ""),
+    ("RPUSH k a b | RPUSH k junk; LPOP k | RPUSH k c a", "LRANGE k 0 -1", "a b c a", ""),
+    ("RPUSH k a b | RPUSH k a a | RPUSH k c", "LRANGE k 0 -1", "a b c", ""),
+    ("SET k 41 | DEL k | INCRBY k 3; DECR k; EXPIRE k 9999", "GET k", "43", ""),
+    ("SET k 41 | FLUSHDB | EVAL redis.call('incr','k') 0; EVAL redis.call('incr','k') 0", "GET k", "43", ""),
     ("RPUSH k a b | DEL k | RPUSH k c; LPUSH k d", "LRANGE k 0 -1", "a b d c", "cannot be told"),
     ("RPUSH k a b c | LREM k 0 b | RPUSH k d; LSET k 0 e; LINSERT k AFTER e f; LTRIM k 0 -2", "LRANGE k 0 -1", "b e f c", "cannot be told"),
     ("XADD k 1 f a; XADD k 2 f b | DEL k | XADD k 3 f c", "XRANGE k - +", "1-0 f a 2-0 f b 3-0 f c", ""),
@@ -95,6 +98,10 @@ fn a_key_that_the_application_has_replaced_or_deleted_is_not_merged() {
         "HSET k a 1 b 1 | HDEL k a | DEL k; HSET k c 1",
         "HSET k a 1 | DEL k | RPUSH k a",
         "SET k a | DEL k | HSET k a 1",
+        "SET k 41 | DEL k | INCR k; SET k 2",
+        "SET k 41 | SET k 7 | INCR k",
+        "SET k 41 | DEL k | EVAL redis.call('set','k',1) 0",
+        "SET k 41 | DEL k | INCR k; DEL k; INCR k",
         "SADD k a; SADD other b | DEL k | SADD k c; RENAME other k",
         "SADD k a b | SREM k a | SADD k c; SWAPDB 0 1; SADD k d",
     ] {
@@ -110,6 +117,24 @@ fn a_key_that_the_application_has_replaced_or_deleted_is_not_merged() {
         );
         assert_eq!(client.run("DEBUG DIGEST"), digest, "{story}");
     }
+}
+
+#[test]
+fn the_old_value_of_a_key_whose_elements_both_sides_have_changed_can_be_copied() {
+    let (_server, mut client, port) = start();
+    let range = make_mistake(&mut client, "HSET k a 1 b 1 | DEL k | HSET k a 2 b 2");
+    let flags = [
+        &range.each_ref().map(String::as_str)[..],
+        &["--merge", "--copy-to", "old:"],
+    ]
+    .concat();
+    let printed = undone(port, &flags, 4);
+    assert!(
+        printed.contains("  db0 k a b\n") && !printed.contains("Already"),
+        "{printed}"
+    );
+    assert_eq!(flat(&client.run("HMGET old:k a b")), "1 1");
+    assert_eq!(flat(&client.run("HMGET k a b")), "2 2");
 }
 
 #[test]

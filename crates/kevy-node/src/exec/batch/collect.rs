@@ -10,7 +10,6 @@ use crate::clients::{Session, State};
 use crate::exec::admit::prepare::Handoff;
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::{Decoded, Window};
-use crate::exec::route::forward::may_write;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::BytesMut;

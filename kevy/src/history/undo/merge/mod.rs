@@ -4,9 +4,11 @@
 //! that value to the wanted one. The server may be further by the time that it runs them, so the undo reads on, and takes its own writes
 //! for chosen ones: whatever they have overwritten in that moment is put back by the next steps.
 
+mod counter;
 mod elements;
 mod list;
 
+pub(super) use counter::Counter;
 pub(super) use list::Ends;
 
 use super::old_value::{Clock, query};
