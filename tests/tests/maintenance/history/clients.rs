@@ -2,8 +2,8 @@
 
 use super::undo::{log_at, position, run_all, start, undo, undone, values};
 use super::*;
+use kevy_tests::binary::repository;
 use kevy_tests::connection::{Connection, request};
-use kevy_tests::process::repository;
 use kevy_tests::replicas::{Node, await_same};
 use serde_json::Value;
 

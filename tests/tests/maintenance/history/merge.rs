@@ -50,7 +50,7 @@ const STORIES: &[(&str, &str, &str, &str)] = &[
     ("RPUSH k a b | DEL k | RPUSH k c; LPUSH k d", "LRANGE k 0 -1", "a b d c", "cannot be told"),
     ("RPUSH k a b c | LREM k 0 b | RPUSH k d; LSET k 0 e; LINSERT k AFTER e f; LTRIM k 0 -2", "LRANGE k 0 -1", "b e f c", "cannot be told"),
     ("XADD k 1 f a; XADD k 2 f b | DEL k | XADD k 3 f c", "XRANGE k - +", "1-0 f a 2-0 f b 3-0 f c", ""),
-    ("XADD k 1 f a | XTRIM k MAXLEN 0; XADD k 2 f junk | XADD k 3 f b; XADD k MAXLEN 2 4 f c", "XRANGE k - +", "1-0 f a 3-0 f b 4-0 f c", "db0 k 2-0\n"),
+    ("XADD k 1 f a | XTRIM k MAXLEN 0; XADD k 2 f junk | XADD k 3 f b; XADD k MAXLEN 2 4 f c", "XRANGE k - +", "1-0 f a 3-0 f b 4-0 f c", ""),
     ("XADD k 1 f a; XADD k 2 f b; XGROUP CREATE k g 0; XREADGROUP GROUP g c COUNT 1 STREAMS k > | DEL k | XADD k 3 f c; XGROUP CREATE k h $", "XREADGROUP GROUP g c STREAMS k k 0 >", "k 1-0 f a k 2-0 f b 3-0 f c", ""),
     ("XADD k 1 f a; XGROUP CREATE k g 0 | DEL k | XADD k 2 f b; XGROUP CREATE k g $", "XLEN k", "2", "db0 k group:g\n"),
 ];

@@ -5,7 +5,7 @@
 use super::merge::flat;
 use super::undo::{log_at, position, undo, undone};
 use super::*;
-use kevy_tests::process::repository;
+use kevy_tests::binary::repository;
 
 fn start_on_sample() -> Server {
     let (sample, copy) = (
