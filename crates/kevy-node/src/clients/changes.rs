@@ -4,10 +4,10 @@ use super::Clients;
 use super::mail::{Address, Mail};
 use super::tracking::Invalidation;
 use crate::base::Env;
-use crate::store::{KeyRef, Stores, key_of};
-use kevy_engine::Command;
+use crate::store::{KeyRef, Store, Stores, key_of};
 use kevy_engine::keyspace::is_staging_key;
 use kevy_engine::number::parse_i64;
+use kevy_engine::{Command, Effects};
 use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::log::{Scoped, split_effect};
@@ -34,11 +34,12 @@ impl Clients {
         id: ShardId,
         cause: Option<ConnectionId>,
     ) {
-        let (store, effects) = stores.with_effects(id);
-        if !effects.is_empty() && store.is_observed() {
+        let mut latched = stores.with_effects(id);
+        if !latched.1.is_empty() && latched.0.is_observed() {
             self.note_effects(env, stores, |_| id, cause);
+            latched = stores.with_effects(id);
         }
-        self.clear_effects(env, stores, id);
+        self.clear_effects(env, latched);
     }
 
     /// Like [`Clients::announce_effects`], for a command that ran on store `host` with keys of several stores. Each change is announced
@@ -60,7 +61,7 @@ impl Clients {
                 cause,
             );
         }
-        self.clear_effects(env, stores, host);
+        self.clear_effects(env, stores.with_effects(host));
     }
 
     fn note_effects(
@@ -77,9 +78,9 @@ impl Clients {
         *stores.effects() = effects;
     }
 
-    #[inline]
-    fn clear_effects(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
-        let (store, effects) = stores.with_effects(id);
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
+    fn clear_effects(&mut self, env: &Env, (store, effects): (&mut Store, &mut Effects)) {
         store.count_changes(effects.take_changes());
         effects.clear();
         if store.keyspace.has_events() {
