@@ -225,11 +225,10 @@ fn the_log_is_filtered_and_keeps_keys_and_values_as_text() {
         .map(|line| line.splitn(3, ' ').collect::<Vec<_>>())
         .collect();
     assert_eq!(
-        Vec::from_iter(
-            lines
-                .iter()
-                .filter_map(|words| words[2].split(" by addr=").next())
-        ),
+        lines
+            .iter()
+            .filter_map(|words| words[2].split(" by addr=").next())
+            .collect::<Vec<_>>(),
         [
             "db0 SET \"k\u{e9}y\\n\\x1b[2J\" \"a \\\"b\\\"\" (SET",
             "db0 FLUSHDB (FLUSHDB"

@@ -67,7 +67,7 @@ impl Application {
             (true, _) => {}
             (_, true) => _ = elements.insert(element, count),
             (_, false) if key == "list" => {
-                _ = elements.remove(&reply.text().parse().expect("a number"))
+                _ = elements.remove(&reply.text().parse().expect("a number"));
             }
             (_, false) => _ = elements.remove(&element),
         }

@@ -70,7 +70,7 @@ impl Counter {
         let add = present.command("INCRBY", &[self.lost.to_string().as_bytes()]);
         let step = Step::when(present.command("EXISTS", &[]), Some(b"1"), add);
         Plan {
-            steps: Vec::from_iter((self.lost != 0).then_some(step)),
+            steps: (self.lost != 0).then_some(step).into_iter().collect(),
             ..Plan::default()
         }
     }
