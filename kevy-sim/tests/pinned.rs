@@ -47,15 +47,7 @@ fn scopes(seed: u64) -> Options {
 
 #[test]
 fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk() {
-    // The slow command must begin while its shard has a write in flight, which busy clients and slow disks make likely.
-    let mut options = cluster(9_726_859);
-    if let Some(cluster) = &mut options.cluster {
-        cluster.pause_max = Duration::from_millis(70);
-        for disk in &mut cluster.disks {
-            disk.faults.latency_max = Duration::from_millis(160);
-        }
-    }
-    pinned(&options, "slow_command_delays_a_disk_result");
+    pinned(&cluster(2_270_110_183), "slow_command_delays_a_disk_result");
 }
 
 #[test]
@@ -114,7 +106,7 @@ fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_co
 
 #[test]
 fn a_rollout_goes_on_when_an_edit_leaves_a_winner_without_its_majority() {
-    pinned(&scopes(17_005_316), "outvoted_winner_is_not_awaited");
+    pinned(&scopes(2_270_112_500), "outvoted_winner_is_not_awaited");
 }
 
 #[test]
@@ -133,7 +125,7 @@ fn a_replica_of_a_member_whose_scope_is_still_loading_is_not_up_to_date() {
 #[test]
 fn an_old_disk_image_does_not_replace_the_keys_of_the_last_scopes() {
     pinned(
-        &cluster(2_170_109_283),
+        &cluster(2_270_110_683),
         "gathered_keys_outrank_an_old_image",
     );
 }
