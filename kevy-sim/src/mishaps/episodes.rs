@@ -84,6 +84,7 @@ impl Operator {
         self.play.context().marks.perform(operation);
         if operation == Operation::OldImage {
             self.play.votes.borrow_mut().note_old_image(member);
+            self.play.observer.borrow_mut().note_old_image(member);
         }
         self.play
             .findings

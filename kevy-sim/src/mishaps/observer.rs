@@ -21,6 +21,8 @@ pub(super) struct Observer {
     claims: BTreeMap<(Domain, usize, usize), Claim>,
     /// The domains and terms that have a first record.
     opened: BTreeSet<(Domain, u64)>,
+    /// By member, the newest term of a scope whose writes its disk has.
+    scope_terms: BTreeMap<usize, u64>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -39,6 +41,10 @@ impl Observer {
         });
     }
 
+    pub(super) fn note_old_image(&mut self, member: usize) {
+        self.scope_terms.remove(&member);
+    }
+
     pub(super) fn see(&mut self, play: &Play, heartbeat: &Heartbeat) {
         let [Some(from), Some(to)] =
             [heartbeat.from, heartbeat.to].map(|id| number_of(id.as_str()))
@@ -49,11 +55,17 @@ impl Observer {
         for (index, status) in heartbeat.domains.iter().enumerate() {
             let domain = (index, setting);
             let (copy, term) = (status.copies.outer(), status.ballot.term);
+            let scope_term = self.scope_terms.entry(from).or_default();
+            if let Some(position) = copy.position.filter(|_| setting > 0) {
+                *scope_term = position.term.max(*scope_term);
+            }
+            // Offsets stand still while there are scopes. A copy from before them is older than their keys, however long it is.
+            let oldest_term = if setting == 0 { *scope_term } else { 0 };
             if let Some(first) = copy.position.filter(|position| position.term == term)
                 && matches!(status.role, RoleName::Elected | RoleName::Writer)
                 && self.opened.insert((domain, term))
                 && let Some((holder, best)) = self.best_known_to(play, domain, from)
-                && best.term < term
+                && (oldest_term..term).contains(&best.term)
                 && best.offset >= first.offset
             {
                 let what = format!(
