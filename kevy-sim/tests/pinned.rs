@@ -125,7 +125,7 @@ fn a_replica_of_a_member_whose_scope_is_still_loading_is_not_up_to_date() {
 #[test]
 fn an_old_disk_image_does_not_replace_the_keys_of_the_last_scopes() {
     pinned(
-        &cluster(2_270_110_683),
+        &cluster(2_170_109_283),
         "gathered_keys_outrank_an_old_image",
     );
 }
