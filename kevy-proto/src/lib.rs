@@ -8,6 +8,7 @@
 //! * [`resp`]: the Redis serialization protocol, versions 2 and 3: an incremental decoder for requests and replies,
 //!   an encoder for replies, and the errors a client may see.
 //! * [`command`]: command metadata, which routing, `COMMAND`, the documentation and the cluster client all read.
+//! * [`changes`]: the cursors and replies of the change feed.
 //! * [`log`]: the file format of the write log.
 //! * [`replication`]: the protocol between a primary and a replica.
 //! * [`slot`]: which of the 16384 slots a key is in, and which shard owns a slot.
@@ -22,6 +23,7 @@
 extern crate alloc;
 
 pub mod block_queue;
+pub mod changes;
 pub mod command;
 mod contact;
 pub mod domain;

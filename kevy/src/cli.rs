@@ -8,6 +8,7 @@ mod passwords;
 
 use crate::analyze::Analyze;
 use crate::backup::Backup;
+use crate::changes::Changes;
 use crate::check::Check;
 use crate::compare::Compare;
 use crate::export::Export;
@@ -42,6 +43,8 @@ pub(crate) enum Task {
     Undo(Undo),
     /// Print the logged changes.
     Log(Log),
+    /// Follow the change feed.
+    Changes(Changes),
     /// Compare two running servers.
     Compare(Compare),
     /// Tell where the memory of a running server goes.
@@ -102,6 +105,8 @@ enum Subtask {
     Undo(Undo),
     /// Print the changes of a running server, a data directory or a backup, with their times and positions
     Log(Log),
+    /// Follow the committed changes of a running server or group, as JSON lines
+    Changes(Changes),
     /// Compare the keys and functions of two running servers
     #[command(
         after_help = "Exit codes: 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing."
@@ -188,6 +193,7 @@ pub(crate) fn task() -> Task {
         Some(Subtask::Restore(restore)) => return Task::Restore(restore),
         Some(Subtask::Undo(undo)) => return Task::Undo(undo),
         Some(Subtask::Log(log)) => return Task::Log(log),
+        Some(Subtask::Changes(changes)) => return Task::Changes(changes),
         Some(Subtask::Top(top)) => return Task::Top(top),
         Some(Subtask::Completions { shell }) => return Task::Leave(manual::completions(shell)),
         Some(Subtask::Man { dir }) => return Task::Leave(manual::pages(&dir)),

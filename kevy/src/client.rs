@@ -1,4 +1,4 @@
-//! A blocking connection to a server, for `kevy analyze`, `kevy compare` and `kevy undo`. Requests are pipelined, and replies are
+//! A blocking connection to a server, for `kevy analyze`, `kevy changes`, `kevy compare` and `kevy undo`. Requests are pipelined, and replies are
 //! read one at a time.
 
 use crate::endpoint::{Connection, Endpoint, Refusal};

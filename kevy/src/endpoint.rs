@@ -1,5 +1,6 @@
 //! The address of a running server, and blocking connections to it for the subcommands.
 
+use crate::info::Info;
 use bytes::BytesMut;
 use kevy_proto::resp::{Encoder, RespVersion};
 use std::fmt;
@@ -58,6 +59,24 @@ impl Endpoint {
             port,
             ..self.clone()
         }
+    }
+
+    /// The addresses of the group's members, or else of this server and its replicas. `info` is this server's.
+    pub(crate) fn relatives(&self, info: &Info) -> Vec<String> {
+        let (members, replicas) = (info.rows("member"), info.rows("slave"));
+        if members.is_empty() {
+            let replicas = replicas
+                .values()
+                .filter_map(|replica| Self::tcp(replica.text("ip")?, replica.text("port")?));
+            return replicas
+                .chain([self.clone()])
+                .map(|address| address.to_string())
+                .collect();
+        }
+        members
+            .values()
+            .filter_map(|member| member.text("address").map(String::from))
+            .collect()
     }
 
     /// Opens a blocking connection. `timeout` applies to each read and write.

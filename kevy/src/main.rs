@@ -4,6 +4,7 @@
 
 mod analyze;
 mod backup;
+mod changes;
 mod check;
 mod cli;
 mod client;
@@ -14,6 +15,7 @@ mod glommio_host;
 mod history;
 mod import;
 mod info;
+mod json;
 mod memory;
 mod metrics;
 mod reset;
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
         Task::Restore(restore) => restore.run(),
         Task::Undo(undo) => undo.run(),
         Task::Log(log) => log.run(),
+        Task::Changes(changes) => changes.run(),
         Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),
         Task::Reset(reset) => reset.run(),

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod analyze;
+mod changes;
 mod chaos;
 mod clients;
 mod consistency;

@@ -77,7 +77,10 @@ const SAVE_PYTHON: Step = Save("python", "example.py");
 const RUN_PYTHON: Step = Shell("$PYTHON example.py");
 
 #[rustfmt::skip]
-const GUIDES: [Walkthrough; 10] = [
+const GUIDES: [Walkthrough; 11] = [
+    ("guides/changes", &[OWN_SETTINGS, GROUP, Shell("PATH=$(dirname $PYTHON):$PATH"), Save("python", "mirror.py"), Whole],
+        &["\"cause\":\"reset\"", "\"key\":\"user:", "\"key\":\"user:", "user:1 {\"name\": \"alice\", \"city\": \"paris\"}\nuser:2 {\"name\": \"bob\"}\n",
+          "paris\"}\nuser:3 {\"name\": \"carol\"}\n", "paris\"}\nuser:4 {\"name\": \"carol\"}\n"]),
     ("guides/replace-member", &[OWN_SETTINGS, GROUP, Whole],
         &["OK\n", "No problems.\nhello\n", "group_members:a,b,c,d", "group_members:a,b,d", "\nd ", "No problems."]),
     ("guides/first-run", &[Whole], &["Ready to accept connections on 127.0.0.1:6004", "OK\nhello\nhello\n", "No problems.", "SHARD"]),

@@ -278,6 +278,12 @@ assert_eq!(call.words().at(0), b\"GET\");")]
         self
     }
 
+    /// Adds `more` to the timeout, for a command whose arguments make the server wait.
+    pub(crate) fn waiting_longer(mut self, more: Duration) -> Self {
+        self.wait = Wait::Longer(more);
+        self
+    }
+
     /// Returns an error if the call is invalid and must not be sent.
     pub(crate) fn check(&self) -> KevyResult<()> {
         match self.refusal {

@@ -9,10 +9,12 @@
 //! | [`Subscriber`] | one server, which tells it what others publish |
 //! | [`ClusterClient`] | every shard of a cluster, over a connection each |
 //! | [`ReadWriteClient`] | a primary that it writes to, and replicas that it reads from |
+//! | [`ChangeReader`] | any member of a group, whose committed changes it reads |
 //!
-//! All clients except the subscriber have the same typed command methods (`get`, `hset`, `zrange`, ...). They also accept any command as a
+//! All clients except the subscriber and the change reader have the same typed command methods (`get`, `hset`, `zrange`, ...). They also accept any command as a
 //! list of arguments (`request`) or as a [`Call`]. `Client`, `Connection` and `ClusterClient` support pipelining (`pipeline`). The `tokio`
-//! feature adds async counterparts: `AsyncClient`, `AsyncSubscriber`, `AsyncClusterClient`, `AsyncReadWriteClient` and `AsyncPipeline`.
+//! feature adds async counterparts: `AsyncClient`, `AsyncSubscriber`, `AsyncClusterClient`, `AsyncReadWriteClient`, `AsyncPipeline`
+//! and `AsyncChangeReader`.
 //!
 //! The logic consists of state machines without I/O: [`protocol`] matches replies to requests, [`Subscription`] handles pub/sub,
 //! and `cluster/router.rs` and `read_write/router.rs` route commands. Each kind of client has one async driver that runs them.
@@ -30,6 +32,7 @@
 
 mod bracket;
 mod call;
+mod changes;
 mod client;
 mod cluster;
 mod connection;
@@ -53,10 +56,12 @@ mod url;
 mod verbs;
 
 pub use call::{Access, Call};
+pub use changes::{ChangeOptions, ChangeReader};
 pub use client::Client;
 pub use cluster::{Address, ClusterClient, ClusterOptions};
 pub use connection::Connection;
 pub use error::{KevyError, KevyResult, StoreError};
+pub use kevy_proto::changes::{Change, ChangeBatch, KeyValue};
 pub use kevy_proto::resp::{FromReply, Page, Reply};
 pub use link::MAX_KEPT_PUSHES;
 pub use options::Options;
@@ -66,7 +71,8 @@ pub use subscriber::Subscriber;
 pub use subscription::{MAX_QUEUED_EVENTS, PubsubEvent, Subscription};
 #[cfg(feature = "tokio")]
 pub use tokio_host::{
-    AsyncClient, AsyncClusterClient, AsyncPipeline, AsyncReadWriteClient, AsyncSubscriber,
+    AsyncChangeReader, AsyncClient, AsyncClusterClient, AsyncPipeline, AsyncReadWriteClient,
+    AsyncSubscriber,
 };
 pub use transaction::{Transaction, TransactionReplies};
 pub use url::DEFAULT_PORT;

@@ -3,6 +3,7 @@
 //! They need a runtime with I/O and time enabled. Their futures are cancel safe: a partly sent request is completed
 //! later, and its reply is discarded. A cancelled blocking pop may therefore still remove an element.
 
+mod changes;
 mod client;
 mod cluster;
 mod pipeline;
@@ -10,6 +11,7 @@ mod read_write;
 mod stream;
 mod subscriber;
 
+pub use changes::AsyncChangeReader;
 pub use client::AsyncClient;
 pub use cluster::AsyncClusterClient;
 pub use pipeline::AsyncPipeline;

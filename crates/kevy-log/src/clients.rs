@@ -173,6 +173,35 @@ impl ClientTable {
     }
 }
 
+/// The details of the clients that a log has named so far, for a program that reads it.
+#[derive(Debug)]
+pub struct KnownClients(RecentClients<Vec<u8>>);
+
+impl KnownClients {
+    /// A table that keeps at least `capacity` clients. The log repeats the details of one that writes again after a while.
+    pub fn new(capacity: usize) -> Self {
+        Self(RecentClients::new(capacity))
+    }
+
+    /// Takes the label of the log's next entry.
+    pub fn note(&mut self, label: &Units<'_>) {
+        let server = label.server();
+        for (number, details) in label.clients() {
+            let mut encoded = Vec::new();
+            details.encode(number, &mut encoded);
+            self.0.insert((server, number), encoded);
+        }
+        for run in label.runs() {
+            self.0.refresh((server, run.client));
+        }
+    }
+
+    /// Looks a client up.
+    pub fn get(&self, id: ClientId) -> Option<ClientDetails<'_>> {
+        Some(ClientDetails::decode(self.0.get(id)?).next()?.1)
+    }
+}
+
 /// A client, by the process that has numbered it and by its number.
 pub type ClientId = (u32, u64);
 

@@ -41,6 +41,8 @@ pub enum SyncPolicy {
     Always,
     /// Every second.
     EverySecond,
+    /// Every 20 ms, because readers of the change feed get only what is durable.
+    Frequently,
     /// When the operating system decides to, or once 2 MiB are unsynced, since unsynced data stays in memory in case a sync fails.
     Never,
 }

@@ -15,6 +15,7 @@
 #![deny(unsafe_code)]
 
 mod base;
+mod changes;
 mod clients;
 pub mod compression;
 pub mod durability;

@@ -30,6 +30,8 @@ pub struct Capabilities {
     pub echoes: bool,
     /// `sync`: the replica syncs its log at once while the primary [asks for that](super::Push::Sync).
     pub syncs: bool,
+    /// `commit`: the replica wants to know the [commit point](super::Push::Commit).
+    pub commits: bool,
     /// The handshake option `MEMBER`: the replica's name, if it takes part in elections.
     pub member: Option<NodeId>,
     /// The handshake option `TO`: the server that the replica expects. Any other must refuse it.
@@ -60,6 +62,7 @@ impl Capabilities {
             capabilities.derive |= name == b"derive";
             capabilities.echoes |= name == b"echo";
             capabilities.syncs |= name == b"sync";
+            capabilities.commits |= name == b"commit";
             capabilities.blocks |= name == b"blocks";
         }
         capabilities
@@ -77,6 +80,7 @@ impl Capabilities {
             (self.blocks, "blocks"),
             (self.echoes, "echo"),
             (self.syncs, "sync"),
+            (self.commits, "commit"),
         ];
         let names: Vec<_> = all
             .iter()

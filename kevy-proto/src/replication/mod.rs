@@ -50,7 +50,7 @@ pub use message::{
     push_entry_header, push_ping, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
 };
 pub use publications::{Publications, Published, push_publications};
-pub use push::{PUSH_PREFIX, Push, push_group, push_sync};
+pub use push::{PUSH_PREFIX, Push, push_commit, push_group, push_sync};
 
 use core::fmt;
 

@@ -3,6 +3,7 @@
 use super::message::push_line;
 use super::{Echo, LINE_END, Members, Publications, StreamFault};
 use crate::group::Addressee;
+use crate::number::parse_digits;
 use alloc::string::ToString;
 use bytes::{Bytes, BytesMut};
 
@@ -14,6 +15,7 @@ pub(super) const MEMBERS: &str = "members";
 pub(super) const ECHO: &str = "echo";
 const GROUP: &str = "group";
 const SYNC: &str = "sync";
+const COMMIT: &str = "commit";
 
 /// An out-of-band message in the replication stream. It does not advance the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +33,8 @@ pub enum Push {
     Echo(Echo),
     /// Whether replies wait for this replica's syncs from now on, so that it must not put them off.
     Sync(bool),
+    /// The offset of the last entry that no power loss and no election can undo.
+    Commit(u64),
 }
 
 impl Push {
@@ -45,6 +49,7 @@ impl Push {
             Ok(GROUP) => Addressee::parse(&payload).map(Self::Group),
             Ok(ECHO) => Echo::parse(&payload).map(Self::Echo),
             Ok(SYNC) => matches!(&payload[..], b"0" | b"1").then(|| Self::Sync(payload[0] == b'1')),
+            Ok(COMMIT) => parse_digits(&payload).map(Self::Commit),
             Ok(_) | Err(_) => Some(Self::Unknown),
         };
         push.ok_or(StreamFault::Envelope)
@@ -63,6 +68,15 @@ pub fn push_group(out: &mut BytesMut, group: Addressee) {
 pub fn push_sync(out: &mut BytesMut, is_wanted: bool) {
     push_frame(out, SYNC, 1, |out| {
         out.extend_from_slice(if is_wanted { b"1" } else { b"0" });
+    });
+}
+
+/// Appends a [`Push::Commit`] message.
+pub fn push_commit(out: &mut BytesMut, offset: u64) {
+    let mut digits = itoa::Buffer::new();
+    let digits = digits.format(offset).as_bytes();
+    push_frame(out, COMMIT, digits.len(), |out| {
+        out.extend_from_slice(digits);
     });
 }
 

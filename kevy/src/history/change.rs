@@ -1,12 +1,13 @@
 //! Reads and prints logged effects, for `kevy log` and `kevy undo`.
 
 use super::time::show;
-use kevy_log::clients::RecentClients;
+use crate::json::{self, is_plain};
+use kevy_log::clients::KnownClients;
 use kevy_log::history::{Cause, Changes};
 use kevy_proto::log::units::ClientDetails;
 use kevy_proto::log::{Scoped, derived_request, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fmt::{self, Write};
 
 /// How many clients a reader remembers at least. The log repeats the details of one that writes again after a while.
@@ -71,11 +72,11 @@ pub(super) struct Sent<'a> {
 }
 
 /// The details of the clients that a log has named so far.
-pub(super) struct Clients(RecentClients<Vec<u8>>);
+pub(super) struct Clients(KnownClients);
 
 impl Clients {
     pub(super) fn new() -> Self {
-        Self(RecentClients::new(REMEMBERED_CLIENTS))
+        Self(KnownClients::new(REMEMBERED_CLIENTS))
     }
 
     /// Takes the next entry of the log, and returns its changes.
@@ -87,29 +88,15 @@ impl Clients {
     ) -> Vec<Change<'a>> {
         let server = changes.label().map_or(0, |label| label.server());
         if let Some(label) = changes.label() {
-            for (number, details) in label.clients() {
-                let mut encoded = Vec::new();
-                details.encode(number, &mut encoded);
-                self.0.insert((server, number), encoded);
-            }
-            label
-                .runs()
-                .for_each(|run| _ = self.0.refresh((server, run.client)));
+            self.0.note(&label);
         }
-        let details = |number| {
-            Some(
-                ClientDetails::decode(self.0.get((server, number))?)
-                    .next()?
-                    .1,
-            )
-        };
+        let known = &self.0;
         let changes = changes.iter().map(|(effect, cause, unit)| {
-            // An expiry, an eviction or a cached count is logged with the next write, whose client has not asked for it.
-            let is_sent = unit.run.client > 0 && cause.name().is_none() && cause != Cause::Read;
+            let is_sent = unit.run.client > 0 && cause.is_requested();
             let sent = is_sent.then(|| Sent {
                 command: unit.run.command,
                 is_transaction: unit.run.is_transaction,
-                client: details(unit.run.client),
+                client: known.get((server, unit.run.client)),
             });
             Change {
                 time,
@@ -153,7 +140,7 @@ impl<'a> Change<'a> {
         let ((time, database, words), (track, position)) = (self.parts(), self.position);
         let (position, command): (_, Vec<_>) = (
             format!("{track}{position}"),
-            words.iter().map(json_word).collect(),
+            words.iter().map(json::word).collect(),
         );
         let mut object =
             json!({"time": time, "position": position, "database": database, "command": command});
@@ -166,24 +153,13 @@ impl<'a> Change<'a> {
         }
         if let Some(client) = self.sent.and_then(|sent| sent.client) {
             object["client"] = json!({
-                "address": json_word(client.address),
-                "name": json_word(client.name),
-                "library": json_word(client.library),
-                "version": json_word(client.version),
+                "address": json::word(client.address),
+                "name": json::word(client.name),
+                "library": json::word(client.library),
+                "version": json::word(client.version),
             });
         }
-        // JSON allows control characters beyond ASCII's first 32, but a terminal would act on them.
-        let mut text = String::new();
-        for letter in object.to_string().chars() {
-            if is_plain(letter) || matches!(letter, '"' | '\\' | '\'') {
-                text.push(letter);
-            } else {
-                for unit in letter.encode_utf16(&mut [0; 2]) {
-                    _ = write!(text, "\\u{unit:04x}");
-                }
-            }
-        }
-        text
+        json::line(&object)
     }
 }
 
@@ -222,21 +198,6 @@ impl fmt::Display for Change<'_> {
             .name()
             .map_or(Ok(()), |cause| write!(f, " ({cause})"))
     }
-}
-
-/// Encodes a command argument for JSON: as a string, unless it is not UTF-8.
-fn json_word(word: &[u8]) -> Value {
-    let hex = || {
-        word.iter()
-            .flat_map(|byte| [byte >> 4, byte & 15])
-            .filter_map(|digit| char::from_digit(digit.into(), 16))
-            .collect::<String>()
-    };
-    str::from_utf8(word).map_or_else(|_| json!({"hex": hex()}), Value::from)
-}
-
-fn is_plain(letter: char) -> bool {
-    letter.escape_debug().len() == 1
 }
 
 /// Displays an argument, quoted in `redis-cli` syntax if needed, so that it cannot inject line breaks or terminal escape sequences.

@@ -27,6 +27,9 @@ pub(super) struct Server {
     /// The limit that has made the history shorter than `history-seconds`.
     pub(super) history_limited_by: Option<String>,
     pub(super) history_pinned: bool,
+    /// The connections that read the change feed, and how far the slowest is behind.
+    pub(super) changes_readers: Option<u64>,
+    pub(super) changes_max_lag_ms: Option<u64>,
     /// Why `maxmemory` does not fit the server's container.
     pub(super) memory_warning: Option<String>,
     /// The failures that acknowledged writes survive, as in `INFO`.
@@ -55,6 +58,8 @@ impl Server {
             history_oldest_time: whole(info.and_then(|info| info.number("history_oldest_time"))),
             history_limited_by: text("history_limited_by").filter(|limit| limit != "none"),
             history_pinned: info.is_some_and(|info| info.is_set("history_pinned")),
+            changes_readers: whole(info.and_then(|info| info.number("changes_readers"))),
+            changes_max_lag_ms: whole(info.and_then(|info| info.number("changes_max_lag_ms"))),
             memory_warning: info.and_then(|info| {
                 let limit = whole(info.number("container_memory_limit")).filter(|bytes| *bytes > 0);
                 container::warning(

@@ -173,7 +173,7 @@ fn histories(report: &Report) -> Vec<String> {
     lines
 }
 
-/// Informational lines about memory limits, data that resyncs have replaced, and damaged files. They do not count as problems.
+/// Informational lines about readers of changes, memory limits, data that resyncs have replaced, and damaged files. They do not count as problems.
 fn notes(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(report.servers.iter().filter_map(|server| {
@@ -184,6 +184,12 @@ fn notes(report: &Report) -> Vec<String> {
     }));
     for server in &report.servers {
         let name = server.name.as_ref().unwrap_or(&server.address);
+        if let Some(count) = server.changes_readers.filter(|count| *count > 0) {
+            let seconds = server.changes_max_lag_ms.unwrap_or(0) as f64 / 1e3;
+            lines.push(format!(
+                "Readers of changes on {name}: {count}. The slowest is {seconds:.1} s behind"
+            ));
+        }
         if let Some(warning) = &server.memory_warning {
             lines.push(format!("Warning about {name}: {warning}"));
         }

@@ -8,7 +8,7 @@ const SOURCES: &str = "crates/kevy-node/src/";
 /// The table of crates/kevy-node/README.md, lowest layer first.
 const LAYERS: &[&[&str]] = &[
     &["base", "compression"],
-    &["group", "metrics", "scripting", "store"],
+    &["changes", "group", "metrics", "scripting", "store"],
     &["clients", "jobs"],
     &["durability"],
     &["peers", "replication"],

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 /// Each property of each key, by database, key and name of the property.
-type Properties = BTreeMap<(u32, String, String), String>;
+pub(crate) type Properties = BTreeMap<(u32, String, String), String>;
 
 const COMMANDS: usize = 150;
 const DEBUGGABLE: [&str; 2] = ["--enable-debug-command", "local"];
@@ -29,7 +29,7 @@ fn write(port: u16, grammar: &Grammar, seed: u64, has_field_deadlines: bool) {
     std::thread::sleep(Duration::from_millis(2 * u64::from(LONGEST_LAPSE_MS)));
 }
 
-fn properties(port: u16) -> Properties {
+pub(crate) fn properties(port: u16) -> Properties {
     let (mut client, mut all) = (connect(port), Properties::new());
     for database in 0..16 {
         run(&mut client, &format!("SELECT {database}"));
@@ -87,6 +87,8 @@ fn of_key(client: &mut Connection, key: &[u8]) -> Vec<(String, String)> {
             }
         }
         "stream" => of_stream(&ask("XINFO STREAM", &[b"FULL", b"COUNT", b"0"]), &mut note),
+        "ReJSON-RL" => note("value", &ask("JSON.GET", &[])),
+        "MBbloom--" => note("value", &ask("DUMP", &[])),
         _ => {}
     }
     if !found.is_empty() {

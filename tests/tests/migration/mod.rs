@@ -1,7 +1,7 @@
 //! Moving from a Redis to kevy and back. `redis-server` is the one on the `PATH`, which may also be a Valkey.
 
 mod compare;
-mod copies;
+pub(crate) mod copies;
 mod differential;
 mod feed;
 mod groups;

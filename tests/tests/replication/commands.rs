@@ -22,7 +22,7 @@ fn may_block(request: &Args) -> bool {
     names.contains(&name.as_slice()) || request.iter().any(blocks)
 }
 
-fn send(client: &mut Connection, request: &Args) {
+pub(crate) fn send(client: &mut Connection, request: &Args) {
     if may_block(request) {
         run(client, "MULTI");
         client.ask(request);

@@ -2,7 +2,7 @@
 
 mod backlog;
 mod basics;
-mod commands;
+pub(crate) mod commands;
 mod copies;
 mod derived_effects;
 mod disk_room;

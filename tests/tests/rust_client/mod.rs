@@ -4,7 +4,7 @@
 mod cluster;
 mod endings;
 mod failover;
-mod on_tokio;
+pub(crate) mod on_tokio;
 mod pipelines;
 mod plain;
 mod scripts;

@@ -23,6 +23,7 @@ const LATER: &[(&[&str], &str)] = &[
         &[
             "move-scope",
             "move-scope-ingest",
+            "changes",
             "backup.head",
             "backup.read",
             "backup.sync",

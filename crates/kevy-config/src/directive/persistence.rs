@@ -165,4 +165,12 @@ pub(super) static ROWS: &[Directive] = &[
         about: "Keep the whole history, whatever its age and size, until the disk is nearly full.",
         ..ROW
     },
+    Directive {
+        section: "persistence",
+        key: "changes",
+        name: "changes",
+        kind: Kind::Switch(plain!(persistence.changes)),
+        about: "Offer the change feed, `CHANGES`. Set it on all members. Commands such as `RENAME` and `COPY` then log their values, and the log is synced within 20 ms.",
+        ..ROW
+    },
 ];

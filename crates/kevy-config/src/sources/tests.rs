@@ -138,7 +138,7 @@ const FILE_FAULTS: [(&str, &str); 15] = [
     ),
     (
         "[persistence]\ncolour = 1",
-        "2: unknown key [persistence] colour; the keys of [persistence] are aof, appendfsync, auto_aof_rewrite_percentage, auto_aof_rewrite_min_size, save, dbfilename, aof_load_truncated, aof_load_corrupt_tail_max_size, stop_writes_on_bgsave_error, scrub_rate, history_seconds, history_max_size, history_pinned",
+        "2: unknown key [persistence] colour; the keys of [persistence] are aof, appendfsync, auto_aof_rewrite_percentage, auto_aof_rewrite_min_size, save, dbfilename, aof_load_truncated, aof_load_corrupt_tail_max_size, stop_writes_on_bgsave_error, scrub_rate, history_seconds, history_max_size, history_pinned, changes",
     ),
     (
         "[srever]\nport = 1",

@@ -89,7 +89,7 @@ pub use rename::RenameByName;
 pub use scratch::Scratch;
 pub use snapshot::SnapshotProgress;
 pub use staging::Staging;
-pub use staging_name::{is_staging_key, key_of_staged_rename};
+pub use staging_name::{is_staging_key, key_of_staged_rename, staging_destination};
 pub(crate) use stored_value::StoredValue;
 pub(crate) use tables::TableId;
 pub(crate) use transfer::{HIDDEN, HIDDEN_AT};

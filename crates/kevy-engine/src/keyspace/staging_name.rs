@@ -17,10 +17,17 @@ const SLOT_DIGITS: usize = 6;
 /// Whether `key` is named like the temporary key under which a large value is logged before its rename. Such keys cause no keyspace events
 /// or tracking invalidations.
 pub fn is_staging_key(key: &[u8]) -> bool {
-    let parts = key.split_last_chunk::<DIGITS>();
-    parts.is_some_and(|(name, digits)| {
-        name.ends_with(STAGING_MARK.as_bytes()) && digits.iter().all(u8::is_ascii_hexdigit)
-    })
+    staging_destination(key).is_some()
+}
+
+/// The key to which the staging key `key` will be renamed. `None` for any other key.
+pub fn staging_destination(key: &[u8]) -> Option<&[u8]> {
+    let (name, digits) = key.split_last_chunk::<DIGITS>()?;
+    let destination = name.strip_suffix(STAGING_MARK.as_bytes())?;
+    digits
+        .iter()
+        .all(u8::is_ascii_hexdigit)
+        .then_some(destination)
 }
 
 /// Returns the destination key if `effect` is the `RENAME` that moves a large value from its temporary key to its final name.
@@ -28,8 +35,7 @@ pub fn key_of_staged_rename(effect: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(effect);
     let (name, to) = (request.get(1)?, request.get(2)?);
     let is_staged = request.at(0) == b"RENAME"
-        && is_staging_key(name)
-        && name[..name.len() - STAGING_MARK.len() - DIGITS] == *to
+        && staging_destination(name) == Some(to)
         && slot_of(name) == slot_of(to);
     is_staged.then_some(to)
 }

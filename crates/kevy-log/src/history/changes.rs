@@ -34,6 +34,12 @@ impl Cause {
         }
     }
 
+    /// Whether the client of the effect's unit has asked for it. An expiry, an eviction or a cached count is logged with the next write,
+    /// whose client has not.
+    pub fn is_requested(self) -> bool {
+        self.name().is_none() && self != Self::Read
+    }
+
     fn of_label(name: &[u8]) -> Option<Self> {
         let at = CAUSE_LABELS
             .iter()

@@ -6,6 +6,7 @@
 //! These items are internal to kevy, and may change.
 
 mod changes;
+pub mod feed;
 mod files;
 mod reader;
 mod restore;

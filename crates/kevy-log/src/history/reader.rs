@@ -39,6 +39,8 @@ struct Input {
     /// The offset in the file at which `bytes` ends.
     end: u64,
     piece_bytes: usize,
+    /// The offset in the file beyond which nothing is read.
+    limit: u64,
 }
 
 impl Input {
@@ -49,6 +51,10 @@ impl Input {
             self.end,
             self.piece_bytes - self.end as usize % self.piece_bytes,
         );
+        let length = self.limit.saturating_sub(offset).min(length as u64) as usize;
+        if length == 0 {
+            return Ok(false);
+        }
         for name in self.name.forms() {
             match disk
                 .perform(&name.to_string(), DiskAction::Read { offset, length })
@@ -83,6 +89,7 @@ impl FrameReader {
             bytes: BytesMut::new(),
             end: 0,
             piece_bytes: FIRST_PIECE_BYTES,
+            limit: u64::MAX,
         };
         while input.bytes.len() < SEGMENT_HEADER_BYTES && input.fill(disk).await? {}
         let header = SegmentHeader::decode(&input.bytes)
@@ -114,6 +121,22 @@ impl FrameReader {
         );
     }
 
+    /// Makes the file seem to end at `position` of the log. A server may still be writing the bytes after it, so none of them stay
+    /// buffered, and the reader can go on under a later limit.
+    pub(super) fn end_at(&mut self, position: u64) {
+        let input = &mut self.input;
+        input.bytes.advance(std::mem::take(&mut self.lent));
+        input.limit =
+            SEGMENT_HEADER_BYTES as u64 + position.max(self.position) - self.header.position;
+        let excess = input.end.saturating_sub(input.limit);
+        input.bytes.truncate(input.bytes.len() - excess as usize);
+        input.end -= excess;
+        if input.bytes.is_empty() {
+            // The allocation may have the size of the longest frame.
+            input.bytes = BytesMut::new();
+        }
+    }
+
     /// The time and the position of the first frame that begins at one of these `positions`. Only its header is read, which has its own
     /// position and can be found by that.
     pub(super) async fn find_frame(
@@ -126,6 +149,7 @@ impl FrameReader {
             bytes: BytesMut::new(),
             end: SEGMENT_HEADER_BYTES as u64 + positions.start.saturating_sub(self.header.position),
             piece_bytes: 0,
+            limit: u64::MAX,
         };
         for position in positions.clone() {
             while input.bytes.len() < FRAME_HEADER_BYTES {

@@ -2,6 +2,9 @@
 
 use super::{EARLY_SYNC_BYTES, JOINED_BYTES, LogWriter, SYNC_INTERVAL, SyncPolicy};
 use kevy_proto::time::Instant;
+use std::time::Duration;
+
+const FREQUENT_SYNC_INTERVAL: Duration = Duration::from_millis(20);
 
 impl LogWriter {
     /// Whether a write should wait. Under `always` it gains nothing until a sync can follow, so entries accumulate meanwhile.
@@ -32,7 +35,9 @@ impl LogWriter {
         self.synced < self.sync_up_to
             || match self.policy {
                 SyncPolicy::Always => now >= self.sync_after,
-                SyncPolicy::EverySecond => now >= self.next_periodic_sync(),
+                SyncPolicy::EverySecond | SyncPolicy::Frequently => {
+                    now >= self.next_periodic_sync()
+                }
                 SyncPolicy::Never => self.holds_too_much(),
             }
     }
@@ -44,6 +49,8 @@ impl LogWriter {
     fn next_periodic_sync(&self) -> Instant {
         if self.holds_too_much() {
             self.last_sync
+        } else if self.policy == SyncPolicy::Frequently {
+            self.last_sync + FREQUENT_SYNC_INTERVAL
         } else {
             self.last_sync + SYNC_INTERVAL
         }
@@ -62,10 +69,15 @@ impl LogWriter {
             _ if self.switch.is_some() => (self.end_of_switching_sync())
                 .filter(|_| self.syncing.is_none())
                 .map(|_| self.last_sync),
-            SyncPolicy::EverySecond if waits => Some(self.next_periodic_sync()),
+            SyncPolicy::EverySecond | SyncPolicy::Frequently if waits => {
+                Some(self.next_periodic_sync())
+            }
             SyncPolicy::Always if waits => Some(self.sync_after),
             SyncPolicy::Never if waits && self.holds_too_much() => Some(self.last_sync),
-            SyncPolicy::EverySecond | SyncPolicy::Always | SyncPolicy::Never => None,
+            SyncPolicy::EverySecond
+            | SyncPolicy::Frequently
+            | SyncPolicy::Always
+            | SyncPolicy::Never => None,
         };
         let may_write =
             self.writing.is_none() && self.roll_at.is_none() && !self.awaits_next_sync();

@@ -24,6 +24,10 @@ pub enum NodeEvent<'a> {
     Member(&'a kevy_member::Notice),
     /// A member with scopes has logged this entry of its own writes. The note gives the entry's position in each scope.
     Logged(&'a kevy_proto::domain::Note, &'a [u8]),
+    /// With `changes yes`: the epoch and the offset of the last entry that this node has synced.
+    Durable(u64, u64),
+    /// This primary has moved its commit point to this offset.
+    Committed(u64),
     /// The replicated entry at this offset could not be applied.
     EntryRejected(u64),
     /// The primary's snapshot could not be used, for this reason.

@@ -142,6 +142,12 @@ pub enum Mutation {
     OvertakenSpool,
     /// A replica follows a primary that has lost writes, without waiting for an operator.
     AbandonedCopy,
+    /// The commit point counts entries that are logged but not synced.
+    UnsyncedCommit,
+    /// The commit point may lie in an earlier epoch than its primary's.
+    InheritedCommit,
+    /// A call of `CHANGES` ignores the commit point.
+    UncommittedChanges,
 }
 
 impl Env {

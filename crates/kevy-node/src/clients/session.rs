@@ -100,6 +100,8 @@ pub struct Session {
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Counts the session as blocked while it waits for replicas or for the log.
     pub(crate) awaits_replicas: Option<Arc<()>>,
+    /// Its place in the change feed, once it has called `CHANGES`.
+    pub(crate) changes: Option<Arc<crate::changes::Progress>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
     /// Whether the session is in the shard's list of sessions with output.
@@ -303,6 +305,7 @@ impl Session {
             counted: (0, false),
             blocked: None,
             awaits_replicas: None,
+            changes: None,
             state: State::Open,
             in_output_list: false,
             above_soft_limit_since: None,

@@ -102,7 +102,7 @@ impl Durability {
             && (self.own_log()).is_none_or(|log| !log.is_reading_for_reload())
     }
 
-    /// Records that an operation for replicas has begun, either on the backlog or on the spool of a full sync.
+    /// Records that an operation has begun on the backlog, on the spool of a full sync, or for the change feed.
     pub(crate) fn begin_backlog_read(&mut self) {
         self.is_reading_backlog = true;
     }

@@ -128,6 +128,7 @@ impl Log {
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let (commit_group, is_own) = (closed.commit_group(), !closed.is_empty());
         if is_own {
+            self.mark_segment(env);
             let streams = stores.feeds().map(|feeds| feeds.streams(scopes));
             closed.name_clients(self.client_table(stores), streams.unwrap_or_default());
         }
@@ -222,6 +223,7 @@ impl Log {
         entries: impl Iterator<Item = (&'a Bytes, Requests<'a>)>,
     ) -> u64 {
         for (payload, requests) in entries {
+            self.mark_segment(env);
             if let Some(entry) = self.client_table(stores).complete(&requests) {
                 self.append_entry(env, &entry);
             } else {
@@ -237,6 +239,7 @@ impl Log {
     pub(crate) fn log_opening(&mut self, env: &Env, stores: &Stores) -> u64 {
         let mut entry = BytesMut::new();
         push_encoded_effects(&mut entry, &Requests::none());
+        self.mark_segment(env);
         self.append_entry(env, &entry);
         self.stream(env, entry.freeze(), Written::default());
         self.unsettled.own_end = self.end();

@@ -65,7 +65,7 @@ impl Durability {
     }
 
     /// Whether the log's files are complete. They are not while the log is being switched on or off.
-    fn has_files(&self) -> bool {
+    pub(crate) fn has_files(&self) -> bool {
         self.has_log && !self.saves_dumps() && !self.is_closing()
     }
 
@@ -135,8 +135,14 @@ impl Durability {
         }
     }
 
-    /// The next file read for a backup. Only one read runs at a time, and those for replicas, the background file check and
-    /// `DEBUG RELOAD` have priority.
+    /// Whether a read for a backup or the change feed may begin. Only one read runs at a time, and those for replicas, the background
+    /// file check and `DEBUG RELOAD` have priority.
+    pub(crate) fn may_read_history(&self) -> bool {
+        !(self.is_reading_backlog || self.is_scrubbing() || self.is_starting())
+            && self.own_log().is_none_or(|log| !log.is_reloading())
+    }
+
+    /// The next file read for a backup.
     pub(crate) fn poll_file_read(&mut self) -> Option<DiskOperation> {
         let (
             caller,
@@ -146,11 +152,7 @@ impl Durability {
                 length,
             },
         ) = *self.history.reads.front()?;
-        if self.is_reading_backlog
-            || self.is_scrubbing()
-            || self.is_starting()
-            || self.own_log().is_some_and(|log| log.is_reloading())
-        {
+        if !self.may_read_history() {
             return None;
         }
         self.history.reads.pop_front();

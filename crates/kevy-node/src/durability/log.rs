@@ -12,7 +12,7 @@ use super::snapshots::SnapshotControl;
 use super::syncs::Syncs;
 use crate::base::Env;
 use bytes::{Bytes, BytesMut};
-use kevy_config::AppendFsync;
+use kevy_config::{AppendFsync, Settings};
 use kevy_log::clients::ClientTable;
 use kevy_log::{
     Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalEvent, ShardImage, SyncPolicy,
@@ -35,6 +35,8 @@ pub(crate) struct Log {
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
+    /// With `changes yes`: the start of the last segment in which the replication position was logged.
+    positioned_segment: Option<u64>,
     /// The acknowledgements of replicas that replies wait for, if any are required.
     pub(super) replicated: Option<Replicated>,
     pub(super) unsettled: Unsettled,
@@ -91,6 +93,7 @@ impl Log {
             snapshots: SnapshotControl::new(env.now()),
             reloads: VecDeque::new(),
             fsync,
+            positioned_segment: None,
             replicated: None,
             unsettled: Unsettled::default(),
             operations: 0,
@@ -113,7 +116,7 @@ impl Log {
             appended_bytes: 0,
             events: Vec::new(),
         };
-        opened.set_policy(fsync);
+        opened.apply_settings(env.settings());
         opened
     }
 
@@ -130,14 +133,29 @@ impl Log {
         time.max(0).cast_unsigned()
     }
 
-    /// Changes when the log is synced.
-    pub(crate) fn set_policy(&mut self, fsync: AppendFsync) {
-        self.fsync = fsync;
-        self.journal.set_policy(match fsync {
+    /// Applies `appendfsync` and `changes`.
+    pub(crate) fn apply_settings(&mut self, settings: &Settings) {
+        let has_feed = settings.persistence.changes && !settings.has_scopes();
+        self.fsync = settings.persistence.fsync();
+        self.journal.set_policy(match self.fsync {
             AppendFsync::Always => SyncPolicy::Always,
+            AppendFsync::Everysec | AppendFsync::No if has_feed => SyncPolicy::Frequently,
             AppendFsync::Everysec => SyncPolicy::EverySecond,
             AppendFsync::No => SyncPolicy::Never,
         });
+        self.positioned_segment = has_feed.then(|| self.positioned_segment.unwrap_or(u64::MAX));
+    }
+
+    /// Logs the replication position if the next entry is the first of its segment, so that a reader of changes can begin there.
+    #[inline]
+    pub(super) fn mark_segment(&mut self, env: &Env) {
+        if let Some(marked) = &mut self.positioned_segment
+            && let start = self.journal.open_segment_start()
+            && std::mem::replace(marked, start) != start
+            && let Some(position) = self.journal.stream_position().cloned()
+        {
+            self.append_position(env, &position);
+        }
     }
 
     /// Whether writes must be durable before their replies are sent (`appendfsync always`).

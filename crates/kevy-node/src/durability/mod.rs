@@ -128,7 +128,7 @@ pub(crate) struct Durability {
     inquiries: replica_inquiries::Inquiries,
     scrubbing: scrubbing::Scrubbing,
     history: history::History,
-    /// A read of a segment for a replica or a backup is under way.
+    /// A read of a segment for a replica, a backup or the change feed is under way.
     is_reading_backlog: bool,
     gate: Gate,
     events: Vec<Event>,

@@ -249,6 +249,15 @@ impl Jobs {
         }
     }
 
+    /// Has a step of the change feed taken by a worker, or takes it now if the host has none.
+    pub(crate) fn start_changes(&mut self, task: crate::changes::Task) {
+        if self.has_workers {
+            self.tasks.push_back(Task::of_changes(task));
+        } else {
+            task.run();
+        }
+    }
+
     /// The next task that the host must run.
     #[inline]
     pub(crate) fn poll_task(&mut self) -> Option<Task> {

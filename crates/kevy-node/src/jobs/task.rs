@@ -3,6 +3,7 @@
 use super::Owner;
 use super::reading::{Completed, Reading};
 use super::speculation::Speculation;
+use crate::changes;
 use crate::compression::{Dictionaries, Training};
 use crate::scripting::SideVm;
 use kevy_engine::search::{Chore, run_in_turn};
@@ -22,6 +23,7 @@ pub struct Task(Inner);
 enum Inner {
     Job(Job),
     Training(Arc<Dictionaries>, Arc<Training>),
+    Changes(changes::Task),
 }
 
 #[derive(Debug)]
@@ -98,6 +100,10 @@ impl Task {
         Self(Inner::Training(dictionaries, training))
     }
 
+    pub(super) fn of_changes(task: changes::Task) -> Self {
+        Self(Inner::Changes(task))
+    }
+
     /// Whether a replica's stream waits for this task. It must then not wait for those of clients.
     pub fn is_replay(&self) -> bool {
         matches!(&self.0, Inner::Job(job) if job.owner == Owner::Replica)
@@ -108,6 +114,7 @@ impl Task {
         match self.0 {
             Inner::Job(job) => job.run(worker),
             Inner::Training(dictionaries, training) => dictionaries.train(&training),
+            Inner::Changes(task) => task.run(),
         }
     }
 }

@@ -58,6 +58,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         databases: true,
         blocks: true,
         syncs: true,
+        commits: true,
         // A primary refuses a server that asks for labels but not for echoes.
         labels: echoes,
         echoes,

@@ -25,6 +25,10 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
+    pub(super) fn durable(&self) -> u64 {
+        self.durable
+    }
+
     /// Records that stream entry `offset` ends at log position `end`. Only the last entry of each event-loop iteration (turn) is kept,
     /// since they all become durable together.
     fn note(&mut self, end: u64, offset: u64, is_new_turn: bool) {

@@ -14,6 +14,7 @@ mod asking;
 mod backlog;
 mod change;
 mod client_port;
+mod commit_point;
 mod config;
 mod cut_over;
 mod dataset;
@@ -123,6 +124,7 @@ pub(crate) struct Replication {
     needs_values: bool,
     /// The stream offsets of the log positions that are not durable yet.
     marks: Marks,
+    commit_point: commit_point::CommitPoint,
     pacing: pacing::Pacing,
     /// A snapshot on its way to replicas.
     full_sync: Option<Box<FullSync>>,
@@ -248,6 +250,7 @@ impl Replication {
             disk: backlog::DiskBacklog::default(),
             needs_values: false,
             marks: Marks::default(),
+            commit_point: commit_point::CommitPoint::default(),
             pacing: pacing::Pacing::default(),
             full_sync: None,
             unsent: full_sync::Unsent::default(),
@@ -411,6 +414,7 @@ impl Replication {
             self.full_sync_deadline(env),
             self.apply_at,
             self.pacing.deadline(),
+            self.commit_point.deadline(),
             self.change_deadline(),
             self.finder_deadline(),
             self.source.deadline(),

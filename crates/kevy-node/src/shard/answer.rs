@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 impl Shard {
     /// Carries out `query` on this shard, and answers `caller`.
     pub(super) fn answer(&mut self, caller: Caller, query: Query) {
-        if !matches!(query, Query::Control(_)) {
+        if !matches!(query, Query::Control(_) | Query::Changes(_)) {
             self.prepare_answer(matches!(query, Query::Summary { .. }));
         }
         let answer = match query {
@@ -35,6 +35,7 @@ impl Shard {
             }
             Query::Configure => return self.take_settings(caller),
             Query::Control(request) => return self.answer_control(caller, request),
+            Query::Changes(request) => return self.begin_changes(caller, request),
             Query::Ping => Answer::Done,
             Query::Histograms => Answer::Histograms(Box::new(self.metrics.histograms().clone())),
             Query::Sleep(duration) => self.sleep(duration),

@@ -41,6 +41,7 @@ impl Shard {
         self.durability.measure_growth(&self.env);
         self.durability.limit_history(&self.env);
         self.erase_old_values();
+        self.look_after_feed();
         self.release_spare_batch();
         self.release_memory_if_due();
 

@@ -34,6 +34,7 @@ impl Shard {
             .or_else(|| self.replication.as_mut()?.poll_sync_files(&self.env))
             .or_else(|| self.poll_backlog())
             .or_else(|| self.durability.poll_file_read())
+            .or_else(|| self.poll_feed_read())
     }
 
     fn poll_backlog(&mut self) -> Option<DiskOperation> {
@@ -76,6 +77,10 @@ impl Shard {
             self.durability.handle_scrub(&self.env, &result);
         } else if task == DiskTask::Load && self.durability.end_file_read(&result) {
             self.dispatch_events();
+        } else if task == DiskTask::Load && self.lifecycle.feed.awaits_read() {
+            self.durability.end_backlog_read();
+            self.lifecycle.feed.handle_read(result);
+            self.take_feed_actions();
         } else if task == DiskTask::Load && self.durability.end_backlog_read() {
             self.handle_backlog(result);
         } else if task == DiskTask::Scopes && uses_sync_files {

@@ -181,7 +181,10 @@ impl Shard {
             Message::ToNode(message) => self.take_node_message(&message),
             Message::FromNode(message) => self.take_shard_message(*message),
             Message::Scope(message) => self.take_scope_message(*message),
-            Message::StopAsking(id) => self.end_waits(Some((from, id))),
+            Message::StopAsking(id) => {
+                self.end_waits(Some((from, id)));
+                self.stop_changes((from, id));
+            }
             Message::Control(control) => self.take_control(from, *control),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),

@@ -9,6 +9,7 @@
 
 mod answer;
 mod broadcast;
+mod changes;
 mod claims;
 mod compaction;
 mod compressing;
@@ -101,6 +102,8 @@ struct Lifecycle {
     early_peers: Vec<(host::Slot, host::Peer)>,
     /// On shard 0: clients that wait for the log or for replicas.
     waits: crate::replication::Waits,
+    /// On shard 0: the calls of `CHANGES`.
+    feed: crate::changes::Feed,
     /// On shard 0 of a group member: sets up the connections to other members whose pings renew leases during a slow command.
     keep_alive_links: Option<Box<KeepAliveLinks>>,
     /// On shard 0: the data that the host is still reading.
@@ -367,6 +370,7 @@ impl Shard {
             self.lifecycle.drain.as_ref().map(draining::Drain::deadline),
             self.roles_deadline(),
             self.lifecycle.waits.deadline(),
+            self.lifecycle.feed.deadline(self.env.now().monotonic),
             self.renames_deadline(),
             self.stalled_deadline(),
             self.jobs_deadline(),
@@ -425,6 +429,7 @@ impl Shard {
         self.durability.check(&self.env);
         self.peers.check();
         self.exec.check();
+        self.lifecycle.feed.check();
         self.check_admission();
         if let Some(replication) = &self.replication {
             replication.check(&self.env);

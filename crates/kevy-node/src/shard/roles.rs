@@ -116,7 +116,7 @@ impl Shard {
     }
 
     /// On shard 0: makes a standalone node a primary, if replication is not running yet.
-    fn ensure_replication(&mut self) {
+    pub(super) fn ensure_replication(&mut self) {
         if self.replication.is_none() && self.env.id() == ShardId(0) {
             self.begin_stream(|cx, streams| {
                 let counted = cx.log.journal().stream_position().cloned();
@@ -175,6 +175,7 @@ impl Shard {
         self.publish_admission();
         self.review_hold();
         self.review_waits();
+        self.drive_changes();
         self.handle_local();
         self.with_replication_unlocked(|replication, env, _| replication.announce_links(env));
     }

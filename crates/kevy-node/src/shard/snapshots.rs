@@ -88,7 +88,7 @@ impl Shard {
     }
 
     /// Latches all stores, and logs all commits. False if a slow command or a reload is in the way.
-    fn latch_at_frame_boundary(&mut self) -> bool {
+    pub(super) fn latch_at_frame_boundary(&mut self) -> bool {
         if self.lifecycle.snapshot_at.is_some() || self.stores.is_store_claimed() {
             return false;
         }

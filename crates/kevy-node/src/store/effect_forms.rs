@@ -9,8 +9,8 @@ use kevy_engine::keyspace::RenameByName;
 /// The consumers of a store's effects, other than the log and Redis replicas.
 #[derive(Debug, Default)]
 pub(super) struct EffectForms {
-    /// Whether scopes are configured. Their followers filter effects by key, so they may lack a source key.
-    has_scopes: bool,
+    /// Whether scopes or the change feed are on. Their consumers filter effects by key, so they may lack a source key.
+    is_filtered: bool,
     /// Whether replication is enabled, so that a replica may connect at any time.
     replicates: bool,
     /// Whether a consumer needs full values: a program that reads the stream without the capability `derive`.
@@ -19,7 +19,8 @@ pub(super) struct EffectForms {
 
 impl EffectForms {
     pub(super) fn configure(&mut self, settings: &Settings) {
-        (self.has_scopes, self.replicates) = (settings.has_scopes(), settings.replicates());
+        self.is_filtered = settings.has_scopes() || settings.persistence.changes;
+        self.replicates = settings.replicates();
     }
 }
 
@@ -46,14 +47,14 @@ impl Store {
 
     pub(super) fn choose_effect_forms(&mut self) {
         let forms = &self.forms;
-        self.keyspace.set_rename_by_name(if forms.has_scopes {
+        self.keyspace.set_rename_by_name(if forms.is_filtered {
             RenameByName::Never
         } else if forms.replicates || forms.needs_values {
             RenameByName::WithinSlot
         } else {
             RenameByName::WithinPartition
         });
-        let needs_values = forms.has_scopes || forms.needs_values;
+        let needs_values = forms.is_filtered || forms.needs_values;
         self.keyspace.allow_derived_effects(!needs_values);
         self.keyspace.derive_for_redis(self.tap.is_some());
     }

@@ -30,11 +30,14 @@ pub(super) struct Pushes {
     is_fenced: bool,
     /// The upstream has asked on this connection for a sync after each write.
     is_asked_to_sync: bool,
+    /// The commit point that the upstream has last sent on this connection.
+    committed: Option<u64>,
 }
 
 impl Pushes {
     pub(super) fn begin_link(&mut self) {
         (self.is_fenced, self.is_asked_to_sync, self.group) = (false, false, None);
+        self.committed = None;
     }
 
     fn hold(&mut self, branch: HistoryId, publications: Publications) {
@@ -95,6 +98,8 @@ impl Sink {
             self.take_echo(echo, now);
         } else if let Push::Sync(is_asked) = push {
             self.pushes.is_asked_to_sync = is_asked;
+        } else if let Push::Commit(offset) = push {
+            self.pushes.committed = Some(offset);
         } else if let Push::Group(group) = push {
             self.pushes.group = Some(group);
         } else if let Push::Members(members) = push {
@@ -113,6 +118,14 @@ impl Sink {
     /// Whether the primary's replies wait for this replica's syncs, so that the caller must sync each entry at once.
     pub fn is_asked_to_sync(&self) -> bool {
         self.pushes.is_asked_to_sync && matches!(self.state, State::Streaming)
+    }
+
+    /// The last applied entry that the primary has declared committed. `None` unless the applied data is known to continue into the
+    /// primary's.
+    pub fn committed(&self) -> Option<u64> {
+        let is_following = matches!(self.state, State::Streaming) && self.installing.is_none();
+        let applied = self.position.as_ref().filter(|_| is_following)?.offset;
+        Some(self.pushes.committed?.min(applied))
     }
 
     /// The member list that the upstream has sent since the last call, if any.

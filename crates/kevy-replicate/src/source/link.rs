@@ -129,6 +129,8 @@ pub(super) struct Link {
     pub(super) echoes: Echoes,
     /// The replica was last told that replies wait for its syncs.
     pub(super) is_asked_to_sync: bool,
+    /// The commit point that the replica was last told.
+    pub(super) committed: Option<u64>,
 }
 
 impl Link {
@@ -158,6 +160,7 @@ impl Link {
             members_due: false,
             echoes: Echoes::default(),
             is_asked_to_sync: false,
+            committed: None,
         }
     }
 

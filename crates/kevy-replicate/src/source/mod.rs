@@ -210,6 +210,8 @@ pub struct Source {
     sendable_to_members: u64,
     /// How many replicas must have synced a write before its reply.
     synced_replicas: usize,
+    /// The commit point to tell the replicas.
+    committed: Option<u64>,
     links: BTreeMap<LinkId, Link>,
     slots: BTreeMap<SlotKey, Slot>,
     /// The events that have not been polled. The number of links bounds them, since the caller drains them after each call.
@@ -250,6 +252,7 @@ impl Source {
             sendable: u64::MAX,
             sendable_to_members: 0,
             synced_replicas: 0,
+            committed: None,
             links: BTreeMap::new(),
             slots: BTreeMap::new(),
             events: VecDeque::new(),
@@ -343,6 +346,12 @@ impl Source {
         self.synced_replicas = count;
     }
 
+    /// Tells the replicas that no power loss and no election can undo the entries up to `offset`. That lasts until the role changes.
+    pub fn set_committed(&mut self, offset: u64) {
+        debug_assert!(offset <= self.last_offset());
+        self.committed = Some(offset);
+    }
+
     /// Changes the size limit of the in-memory backlog.
     pub fn set_backlog_bytes(&mut self, limit_bytes: usize) {
         self.backlog.set_limit_bytes(limit_bytes);
@@ -429,6 +438,7 @@ impl Source {
     }
 
     fn close_all(&mut self, reason: CloseReason) {
+        self.committed = None;
         let ids: Vec<_> = self.links.keys().copied().collect();
         ids.into_iter().for_each(|id| self.close(id, reason));
     }

@@ -6,7 +6,7 @@ use super::{Role, Source};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{needs_other_keys, without_labels};
 use kevy_proto::replication::{
-    Answer, LINE_END, push_entry, push_entry_header, push_ping, push_sync,
+    Answer, LINE_END, push_commit, push_entry, push_entry_header, push_ping, push_sync,
 };
 
 /// The most bytes that small entries are gathered into.
@@ -47,6 +47,7 @@ impl Source {
                     LinkState::Live => {
                         link.is_heartbeat_due
                             || link.echoes.is_due()
+                            || self.untold_commit(link).is_some()
                             || link.is_asked_to_sync != self.awaits_syncs_of(link)
                             || (link.next <= self.sendable_to(link) && !self.awaits_log(link))
                             || link.publications.is_due(link.next)
@@ -80,6 +81,13 @@ impl Source {
         link.capabilities.syncs && self.synced_replicas > taken_by_others
     }
 
+    /// The commit point, if this replica wants it and has not been told.
+    fn untold_commit(&self, link: &Link) -> Option<u64> {
+        let is_wanted = link.capabilities.commits && matches!(link.state, LinkState::Live);
+        self.committed
+            .filter(|_| is_wanted && link.committed != self.committed)
+    }
+
     /// Whether this node is the primary and, in a group, holds the lease.
     fn may_write(&self) -> bool {
         matches!(self.role, Role::Leads)
@@ -93,7 +101,7 @@ impl Source {
         let Some(link) = self.links.get(&id) else {
             return;
         };
-        let awaits_syncs = self.awaits_syncs_of(link);
+        let (awaits_syncs, commit) = (self.awaits_syncs_of(link), self.untold_commit(link));
         let unannounced = matches!(link.state, LinkState::Waiting { announced: false });
         if unannounced {
             let terms = self.terms(link.view, self.last_offset());
@@ -114,6 +122,11 @@ impl Source {
             link.is_asked_to_sync = awaits_syncs;
             let mut out = BytesMut::new();
             push_sync(&mut out, awaits_syncs);
+            link.queue(out.freeze());
+        } else if let Some(offset) = commit {
+            link.committed = commit;
+            let mut out = BytesMut::new();
+            push_commit(&mut out, offset);
             link.queue(out.freeze());
         } else if link.is_heartbeat_due && link.is_accepted() {
             link.is_heartbeat_due = false;

@@ -243,7 +243,7 @@ impl Follower<'_> {
         let known = Known {
             format: FORMAT,
             group: group_of(&info).map(String::from),
-            addresses: addresses(&server, &info),
+            addresses: server.relatives(&info),
             epoch: self.copied_epoch,
         };
         if known != self.known {
@@ -305,23 +305,5 @@ fn servers_to_follow(
     };
     wanted
         .filter_map(|member| Some((member.text("id")?.into(), address_of(member)?)))
-        .collect()
-}
-
-/// The addresses of the group's members, or else of a server and its replicas.
-fn addresses(server: &Endpoint, info: &Info) -> Vec<String> {
-    let (members, replicas) = (info.rows("member"), info.rows("slave"));
-    if members.is_empty() {
-        let replicas = replicas
-            .values()
-            .filter_map(|replica| Endpoint::tcp(replica.text("ip")?, replica.text("port")?));
-        return replicas
-            .chain([server.clone()])
-            .map(|address| address.to_string())
-            .collect();
-    }
-    members
-        .values()
-        .filter_map(|member| member.text("address").map(String::from))
         .collect()
 }

@@ -69,6 +69,13 @@ impl Shard {
             (client.requests)
                 .saturating_sub((client.asks.is_some() || session.is_blocked()).into()),
         );
+        if let Some(lag) = session.changes.as_ref().map(|progress| progress.lag()) {
+            _ = write!(
+                line,
+                " changes-lag={} changes-lag-ms={}",
+                lag.entries, lag.ms
+            );
+        }
         line
     }
 }

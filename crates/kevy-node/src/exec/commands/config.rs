@@ -254,7 +254,7 @@ impl Shard {
             self.clients.count_all_memory(&self.env);
         }
         if let Some(mut log) = self.durability.own_log() {
-            log.set_policy(self.env.settings().persistence.fsync());
+            log.apply_settings(self.env.settings());
         }
         if let Some(replication) = &mut self.replication {
             replication.apply_settings(&self.env);

@@ -7,6 +7,7 @@
 
 mod backup;
 mod blocking;
+mod changes;
 mod client;
 mod client_filter;
 mod client_help;
@@ -73,6 +74,7 @@ pub(crate) fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
     [
         connection::COMMANDS,
         backup::COMMANDS,
+        changes::COMMANDS,
         client::COMMANDS,
         cluster::COMMANDS,
         command::COMMANDS,

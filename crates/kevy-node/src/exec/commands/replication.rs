@@ -228,7 +228,7 @@ fn reply_role(
 // ---- waiting ---------------------------------------------------------------------------------------------------------
 
 /// Parses a timeout in milliseconds. 0 means no timeout.
-fn timeout_of(arg: &[u8]) -> Result<Option<Duration>, ErrorReply> {
+pub(super) fn timeout_of(arg: &[u8]) -> Result<Option<Duration>, ErrorReply> {
     let timeout_ms = integer(arg)
         .map_err(|_| ErrorReply::text("ERR timeout is not an integer or out of range"))?;
     let timeout_ms =

@@ -74,7 +74,7 @@ impl Message {
         match self {
             // Sessions may still move between shards during these queries. Some clients send `WAIT` after every write, which would
             // otherwise prevent all moves, and a control request concerns no session.
-            Self::Ask(_, Query::AwaitReplicas(..) | Query::Control(_)) => false,
+            Self::Ask(_, Query::AwaitReplicas(..) | Query::Changes(_) | Query::Control(_)) => false,
             // `Listen` and `StopListening` register tracking prefixes. If their session moved meanwhile, its next request could overtake
             // them.
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::Instant;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A query or an instruction for a shard.
@@ -76,6 +77,8 @@ pub(crate) enum Query {
     Scopes(ScopeRequest),
     /// Wait for replicas until the deadline, and answer with the result.
     AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
+    /// Answer with the encoded reply to `CHANGES`.
+    Changes(Arc<crate::changes::Request>),
 }
 
 /// A shard's answer.
@@ -122,7 +125,7 @@ impl Query {
 
     /// Whether the query waits for the log or for replicas. Such a query is sent only to shard 0.
     pub(crate) fn is_for_stream(&self) -> bool {
-        matches!(self, Self::AwaitReplicas(..))
+        matches!(self, Self::AwaitReplicas(..) | Self::Changes(_))
     }
 }
 

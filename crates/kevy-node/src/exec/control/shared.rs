@@ -5,6 +5,7 @@
 use super::restart::Restart;
 use super::summary::Summary;
 use crate::base::{Env, SharedGroup};
+use crate::changes::Lags;
 use crate::clients::SharedClients;
 use crate::durability::SharedLogs;
 use crate::exec::IndexBuilds;
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) logs: Arc<SharedLogs>,
     pub(crate) streams: Arc<SharedStreams>,
     pub(crate) index_builds: IndexBuilds,
+    pub(crate) change_lags: Lags,
     /// Set on a member of `[cluster] peers`.
     pub(crate) group: Option<Group>,
     pub(crate) group_id: Arc<SharedGroup>,
@@ -67,6 +69,7 @@ impl Shared {
             logs: Arc::new(SharedLogs::new(config)),
             streams: Arc::default(),
             index_builds: IndexBuilds::new(shards),
+            change_lags: Lags::default(),
             group: env
                 .membership()
                 .map(|table| Group::new(&config.settings, table.clone(), shards)),

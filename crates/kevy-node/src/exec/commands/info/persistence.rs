@@ -184,6 +184,7 @@ fn file_fields(shard: &Shard) -> Fields {
     let scrub = shard.durability.scrub_report();
     let history = shard.durability.history_summary();
     let (copies, last_copy) = shard.shared.streams.discards.report();
+    let (readers, lag) = shard.shared.change_lags.report();
     let status = if scrub.is_damaged { "err" } else { "ok" };
     vec![
         ("scrub_status", status.to_owned()),
@@ -210,6 +211,9 @@ fn file_fields(shard: &Shard) -> Fields {
             "history_pinned",
             flag(shard.env.settings().persistence.history_pinned),
         ),
+        ("changes_readers", readers.to_string()),
+        ("changes_max_lag", lag.entries.to_string()),
+        ("changes_max_lag_ms", lag.ms.to_string()),
     ]
 }
 
