@@ -94,6 +94,9 @@ struct Arguments {
     /// Of many seeds, only those with an orchestrator that trusts the members' readiness. The first thousand have none.
     #[arg(long, conflicts_with_all = ["operator", "mishaps"])]
     orchestrator: bool,
+    /// Of many seeds, only the clusters with readers of the change feed. They begin at seed 2300000000.
+    #[arg(long, requires = "cluster")]
+    feed: bool,
     /// Of many seeds, only those with a cache: eviction, tracking, functions and consumer groups. The first thousand have none.
     #[arg(long, requires = "replication")]
     cache: bool,
@@ -196,6 +199,7 @@ impl Arguments {
             && (!self.operator || has_operator(options))
             && (!self.mishaps || kevy_sim::mishaps::is_chosen(options))
             && (!self.orchestrator || kevy_sim::members::has_orchestrator(options))
+            && (!self.feed || options.cluster.is_some_and(|cluster| cluster.has_feed))
             && (!self.cache || kevy_sim::cache::is_chosen(options))
     }
 
@@ -216,6 +220,7 @@ impl Arguments {
             || self.operator
             || self.mishaps
             || self.orchestrator
+            || self.feed
             || self.cache
         {
             return Vec::new();

@@ -42,6 +42,12 @@ pub enum Mutant {
     CountedOutsider,
     /// A program that reads the replication stream counts as a member for `min_replicas_to_write`.
     CountedReader,
+    /// The commit point counts entries that are logged but not synced.
+    UnsyncedCommit,
+    /// The commit point may lie in an earlier epoch than its primary's.
+    InheritedCommit,
+    /// The change feed ignores the commit point.
+    UncommittedChanges,
     /// An idle log does not record that its last frame is durable.
     UnconfirmedFrame,
     /// A segment keeps its preallocated zeros when it is closed.
@@ -175,6 +181,9 @@ impl Mutant {
             Self::UnleasedRead => Mutation::UnleasedRead,
             Self::CountedOutsider => Mutation::CountedOutsider,
             Self::CountedReader => Mutation::CountedReader,
+            Self::UnsyncedCommit => Mutation::UnsyncedCommit,
+            Self::InheritedCommit => Mutation::InheritedCommit,
+            Self::UncommittedChanges => Mutation::UncommittedChanges,
             Self::UnconfirmedFrame => Mutation::UnconfirmedFrame,
             Self::UntruncatedSegment => Mutation::UntruncatedSegment,
             Self::ForgottenMembers => Mutation::ForgottenMembers,

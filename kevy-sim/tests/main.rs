@@ -5,6 +5,7 @@ mod cache;
 mod cluster;
 mod compression;
 mod connection_moves;
+mod feed;
 mod fresh;
 mod jobs;
 mod mishaps;

@@ -27,6 +27,10 @@ const OF_COMMANDS: &[(&str, &str)] = &[
     ),
     ("SENTINEL", "NOGOODSLAVE"),
     ("SENTINEL", "INPROG"),
+    ("CHANGES", "TRYAGAIN"),
+    // The reader judges these by its cursor.
+    ("CHANGES", "CHANGESGONE"),
+    ("CHANGES", "CHANGESLOST"),
 ];
 
 /// The whole errors of administrative commands that meet a fault. `*` stands for a name or a number.

@@ -1,7 +1,7 @@
 //! After everything was healed: what clients were told last is there, and all members come to be the same.
 
 use super::clients::{Visitor, own_key};
-use super::{Play, bank, discovery, expiry, outsider, publications, queue};
+use super::{Play, bank, discovery, expiry, feed, outsider, publications, queue};
 use crate::checks::Violation;
 use crate::members::{OUTSIDER, Scene, name_of};
 use crate::reply::{Reply, elements, number, request};
@@ -22,6 +22,7 @@ pub(super) async fn audit(play: &Rc<Play>, client: u32) -> Result<(), Violation>
     bank::balance(&mut visitor).await;
     look_for_counts(play, &content)?;
     look_for_jobs(play, &content)?;
+    feed::audit(&mut visitor, primary, &content).await?;
     publications::check_all_get_one(play, &mut visitor, primary).await?;
     if play.outsider.lose_upstream(primary).await {
         converge(play, &mut visitor).await?;
@@ -53,11 +54,13 @@ fn look_for_jobs(play: &Play, content: &Content) -> Result<(), Violation> {
 
 /// What a member has, but for keys with deadlines: it shows those by its own clock.
 #[derive(Debug, Default, PartialEq)]
-struct Content {
+pub(super) struct Content {
+    /// The database that clients use.
+    pub(super) database: u32,
     /// Each key, and its value if that is a string.
-    values: BTreeMap<String, String>,
+    pub(super) values: BTreeMap<String, String>,
     /// The jobs in [`queue::LISTS`].
-    lists: [Vec<i64>; 2],
+    pub(super) lists: [Vec<i64>; 2],
 }
 
 /// The primary and what all members have; or why it is not known that all have the same.
@@ -131,6 +134,7 @@ async fn ask(visitor: &mut Visitor, words: &[&str]) -> Result<Reply, String> {
 }
 
 async fn content(visitor: &mut Visitor) -> Result<Content, String> {
+    let database = visitor.play.context().options.database();
     let keys = ask(visitor, &["KEYS", "*"]).await?;
     let keys = elements(&keys).unwrap_or_default().iter();
     let keys: Vec<_> = keys
@@ -139,7 +143,10 @@ async fn content(visitor: &mut Visitor) -> Result<Content, String> {
         .filter(|key| !key.starts_with(expiry::PREFIX))
         .collect();
     if keys.is_empty() {
-        return Ok(Content::default());
+        return Ok(Content {
+            database,
+            ..Content::default()
+        });
     }
     let words: Vec<_> = ["MGET"]
         .into_iter()
@@ -152,6 +159,7 @@ async fn content(visitor: &mut Visitor) -> Result<Content, String> {
         None => format!("{value:?}"),
     });
     Ok(Content {
+        database,
         values: keys.into_iter().zip(texts).collect(),
         lists: [
             jobs(visitor, queue::LISTS[0]).await?,

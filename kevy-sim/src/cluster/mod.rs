@@ -18,6 +18,7 @@ mod clients;
 mod crash_points;
 mod discovery;
 mod expiry;
+mod feed;
 mod mutants;
 mod observer;
 mod options;
@@ -30,6 +31,7 @@ mod troubles;
 mod words;
 
 pub use aims::Aim;
+pub use feed::FIRST_FEED_SEED;
 pub use mutants::{MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
 pub use options::ClusterOptions;
 pub(crate) use options::MEMBERS_MAX;
@@ -76,6 +78,8 @@ pub(crate) struct Play {
     jobs: RefCell<queue::Jobs>,
     published: RefCell<publications::Published>,
     outsider: outsider::Outsider,
+    feed: feed::Readers,
+    commits: feed::Commits,
     /// Keys with deadlines.
     timed: RefCell<Vec<expiry::Timed>>,
     values: Cell<u64>,
@@ -136,6 +140,8 @@ impl Scene for Play {
             jobs: RefCell::default(),
             published: RefCell::default(),
             outsider: outsider::Outsider::default(),
+            feed: feed::Readers::default(),
+            commits: feed::Commits::default(),
             timed: RefCell::default(),
             crash_points: CrashPoints::default(),
             values: Cell::new(0),
@@ -157,6 +163,7 @@ impl Scene for Play {
     fn adjust(settings: &mut Settings, options: &Options) {
         if let Some(cluster) = &options.cluster {
             cluster.set_durability(settings);
+            settings.persistence.changes = cluster.has_feed;
             settings.replication.replication_buffer_size = cluster.buffer_bytes;
             if cluster.aim == Aim::Abandoned {
                 settings.replication.min_replicas_max_lag_ms =
@@ -205,6 +212,12 @@ impl Scene for Play {
                 .record(self.bystanders.borrow_mut().see_event(member, event, at));
             self.crash_points
                 .see_event(member, self.observer.role(member), event);
+            if let Err(violation) = self
+                .commits
+                .see_event((member, self.options().members), event)
+            {
+                self.accuse(violation);
+            }
         }
     }
 
@@ -216,6 +229,7 @@ impl Scene for Play {
         publications::start(&self);
         stranger::start(&self);
         readers::start(&self);
+        feed::start(&self);
         crate::members::spawn_witness(
             &self,
             outsider::is_present(&self.context().options),

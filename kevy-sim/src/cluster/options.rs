@@ -63,6 +63,8 @@ pub struct ClusterOptions {
     pub buffer_bytes: u64,
     /// Bytes of entries that may wait for other shards of a replica; none: as in production.
     pub held_bytes: Option<usize>,
+    /// The members have `changes yes`, and programs read the feed.
+    pub has_feed: bool,
 }
 
 impl ClusterOptions {
@@ -90,6 +92,7 @@ impl ClusterOptions {
             heartbeat: Timing::default().heartbeat * pick(rng, &[1, 3, 3, 3]),
             buffer_bytes: pick(rng, &[1_000, 256 << 20, 256 << 20]),
             held_bytes: pick(rng, &[None, None, None, Some(300)]),
+            has_feed: false,
         };
         let appendfsync = pick(rng, &POLICIES);
         for disk in &mut drawn.disks {
