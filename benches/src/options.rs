@@ -26,6 +26,7 @@ use crate::measure::{CountAt, Generator, Setup};
 use crate::memory::{MemoryOptions, Shape};
 use crate::newcomer::NewcomerOptions;
 use crate::persistence::PersistenceOptions;
+use crate::persistence::changes::ChangeOptions;
 use crate::persistence::durable::DurableOptions;
 use crate::persistence::lifecycle::LifecycleOptions;
 use crate::persistence::sustained::SustainedOptions;
@@ -247,6 +248,8 @@ pub(crate) struct CommandLine {
     pub(crate) scope_move: ScopeMoveOptions,
     #[command(flatten)]
     pub(crate) handover: HandoverOptions,
+    #[command(flatten)]
+    pub(crate) changes: ChangeOptions,
     #[command(flatten)]
     pub(crate) large_values: LargeValueOptions,
     #[command(flatten)]
@@ -500,6 +503,7 @@ mod tests {
     #[test]
     fn each_mode_is_accepted_alone_and_refused_with_another() {
         let modes = [
+            "--changes",
             "--compression",
             "--costs",
             "--deployed",

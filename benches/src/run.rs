@@ -5,7 +5,7 @@ use crate::harness::{Findings, Harness, Progress, turns};
 use crate::measure::{Setup, measure};
 use crate::memory::{churn, matrix};
 use crate::options::{CommandLine, Options};
-use crate::persistence::{durable, lifecycle, sustained, tail};
+use crate::persistence::{changes, durable, lifecycle, sustained, tail};
 use crate::plan::Plan;
 use crate::report::{CellResult, Report};
 use crate::{
@@ -25,6 +25,8 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
     let harness = &Harness::new(&line.options)?;
     if line.deployed.is_on {
         deployed::run(harness, &line.deployed)
+    } else if line.changes.is_on {
+        changes::run(harness, &line.changes)
     } else if line.costs.is_on {
         crate::costs::run(harness, &line.costs)
     } else if line.documents {

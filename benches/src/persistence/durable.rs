@@ -202,7 +202,7 @@ fn measure(servers: &[Running], window: Duration) -> Result<Vec<f64>, Error> {
 }
 
 /// Waits until one of `servers` accepts a write of the key that the reader will read.
-fn find_writer(servers: &[Running]) -> Result<(SocketAddr, Control), Error> {
+pub(super) fn find_writer(servers: &[Running]) -> Result<(SocketAddr, Control), Error> {
     let until = Instant::now() + ELECTION_TIMEOUT;
     for server in servers
         .iter()
@@ -220,7 +220,7 @@ fn find_writer(servers: &[Running]) -> Result<(SocketAddr, Control), Error> {
 }
 
 /// Calls `count` while `redis-benchmark` writes, and returns its result per second.
-fn under_load(
+pub(super) fn under_load(
     addr: SocketAddr,
     (connections, pipeline): (usize, usize),
     count: impl FnOnce() -> Result<u64, Error>,

@@ -4,6 +4,7 @@
 //! loads the log ([`loading`]); and how long a GET takes while a snapshot is written ([`saving`]). All in
 //! rounds that interleave the servers, ratios paired by round.
 
+pub(crate) mod changes;
 mod comparison;
 pub(crate) mod durable;
 pub(crate) mod lifecycle;
