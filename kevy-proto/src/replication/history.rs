@@ -85,7 +85,12 @@ impl History {
     pub fn fork(&mut self, id: HistoryId, epoch: Epoch, offset: u64) {
         self.cut(offset);
         if self.branches.len() == MAX_BRANCHES {
-            self.branches.remove(0);
+            // An old branch without entries goes first, so that restarts without writes do not push the last write's branch out.
+            let (first, older) = (self.branches[0].start, &self.branches[..MAX_BRANCHES / 2]);
+            let is_empty =
+                |pair: &[Branch]| pair[0].start > first && pair[0].start == pair[1].start;
+            self.branches
+                .remove(older.windows(2).position(is_empty).unwrap_or(0));
         }
         self.branches.push(Branch {
             id,
@@ -401,6 +406,19 @@ mod tests {
         }
         assert_eq!(history.branches().len(), MAX_BRANCHES);
         assert_eq!(history.judge(None, None, 0, 100), Continuity::Unknown);
+    }
+
+    #[test]
+    fn the_branch_of_the_last_entry_outlives_any_number_of_empty_ones() {
+        let mut history = History::begin(A, Epoch(0), 0);
+        for run in 1..200 {
+            history.fork(HistoryId(run + 100), Epoch(0), run.min(50) as u64);
+        }
+        assert_eq!(history.branches().len(), MAX_BRANCHES);
+        assert_eq!(
+            history.judge(Some(HistoryId(149)), None, 50, 50),
+            Continuity::Continues
+        );
     }
 
     proptest! {
