@@ -132,7 +132,7 @@ impl ShardHost {
                 Entry {
                     connection,
                     door: peer.door,
-                    has_subscribed: false,
+                    only_listens: false,
                     ending: Ending::default(),
                 }
             });
@@ -229,11 +229,16 @@ impl ShardHost {
         let mut table = self.table();
         if let (Some(entry), Some(look)) = (table.get(slot), &self.process.hooks.on_reply)
             && entry.door.is_for_clients()
-            && !entry.has_subscribed
+            && !entry.only_listens
         {
             look(&entry.ending.join(bytes));
         }
     }
+}
+
+/// Whether `bytes` begin a reply to `CHANGES` that has events. Its seventh line is the name of their first field.
+fn begins_changes(bytes: &[u8]) -> bool {
+    bytes.starts_with(b"*2\r\n$") && bytes.split(|byte| *byte == b'\n').nth(6) == Some(b"id\r")
 }
 
 impl Clock for ShardHost {
@@ -309,10 +314,10 @@ impl Transport for ShardHost {
         };
         self.note_traffic(slot);
         let moved = connection.send(bytes, &mut rng);
-        if bytes.starts_with(b"*3\r\n$9\r\nsubscribe\r\n")
+        if (bytes.starts_with(b"*3\r\n$9\r\nsubscribe\r\n") || begins_changes(bytes))
             && let Some(entry) = self.table().get(slot)
         {
-            entry.has_subscribed = true;
+            entry.only_listens = true;
         }
         let is_of_election =
             matches!(door, ConnectionKind::Upstream(number) if is_of_election(number));

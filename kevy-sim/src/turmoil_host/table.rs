@@ -18,8 +18,8 @@ pub(super) struct Table {
 pub(super) struct Entry {
     pub(super) connection: Rc<Connection>,
     pub(super) door: ConnectionKind,
-    /// A subscriber writes nothing, but a piece of a confirmation looks like an acknowledgement.
-    pub(super) has_subscribed: bool,
+    /// A subscriber or a reader of changes writes nothing, but a piece of a confirmation or of an event looks like an acknowledgement.
+    pub(super) only_listens: bool,
     /// What was sent last.
     pub(super) ending: Ending,
 }
