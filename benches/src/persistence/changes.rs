@@ -24,6 +24,8 @@ use crate::{group, interrupt};
 const LOADS: [(usize, usize); 2] = [(50, 1), (50, 16)];
 /// The setting in each measurement of the writers, and whether a stalled reader is there.
 const VARIANTS: [(&str, bool); 3] = [("no", false), ("yes", false), ("yes", true)];
+/// The default `appendfsync`, and the one under which replies wait neither for a sync nor for other members.
+const POLICIES: [&str; 2] = ["always", "everysec"];
 const KEYS: u64 = 100_000;
 /// The writes per second beside which the delay is measured, and those that a reader must keep up with.
 const USUAL_RATE: u32 = 10_000;
@@ -67,30 +69,37 @@ pub(crate) fn run(harness: &Harness<'_>, limits: &ChangeOptions) -> Result<Findi
     let (rounds, window) = (harness.options.rounds(), harness.setup.window);
     let kevy = group::kevy_args(harness.options, "--changes")?;
     let mut rows = Vec::new();
-    for is_group in [false, true] {
-        rows.extend(writers(&kevy, is_group, rounds, window)?);
+    for policy in POLICIES {
+        for is_group in [false, true] {
+            rows.extend(writers(&kevy, (is_group, policy), rounds, window)?);
+        }
+        rows.extend(delays(&kevy, policy, window)?);
     }
-    rows.extend(delays(&kevy, window * rounds as u32)?);
     rows.extend(reader_rates(&kevy, window * rounds as u32)?);
     harness.publish(&table(&rows), &rows)?;
     Ok(rows.iter().filter_map(|row| finding(row, limits)).collect())
 }
 
-/// Starts one server or three members with their default durability. Returns them with the address of the primary.
+/// Starts one server or three members. Returns them with the address of the primary.
 fn start(
     kevy: &KevyArgs,
-    is_group: bool,
+    (is_group, policy): (bool, &str),
     changes: &str,
 ) -> Result<(Vec<Running>, SocketAddr), Error> {
+    // Servers are started with these two variables, which make them act as under `everysec`.
+    let defaults = ["env", "-uKEVY_APPENDFSYNC", "-uKEVY_MIN_REPLICAS_TO_WRITE"];
     let path = kevy.path.display().to_string();
-    let program = [
+    let words = [
         &*path,
         "--changes",
         changes,
         "--auto-aof-rewrite-percentage",
         "0",
-    ]
-    .map(String::from);
+    ];
+    let program: Vec<_> = (defaults.into_iter().filter(|_| policy == POLICIES[0]))
+        .chain(words)
+        .map(String::from)
+        .collect();
     let servers: Vec<_> = if is_group {
         group::start_program(&program, kevy.threads, None, None)?.into()
     } else {
@@ -106,16 +115,18 @@ fn start(
 
 fn writers(
     kevy: &KevyArgs,
-    is_group: bool,
+    (is_group, policy): (bool, &str),
     rounds: usize,
     window: Duration,
 ) -> Result<Vec<Row>, Error> {
     let mut rates = LOADS.map(|_| VARIANTS.map(|_| Vec::new()));
     for (_, at) in turns(VARIANTS.len(), rounds) {
         let (changes, has_reader) = VARIANTS[at];
-        let (_servers, addr) = start(kevy, is_group, changes)?;
+        let (_servers, addr) = start(kevy, (is_group, policy), changes)?;
         let _reader = has_reader.then(|| stall(addr)).transpose()?;
         let mut control = Control::connect(addr)?;
+        // The reader stalls once these writes have filled its output buffer.
+        under_load(addr, LOADS[1], || interrupt::pause(window / 2).map(|()| 0))?;
         for (load, rates) in LOADS.into_iter().zip(&mut rates) {
             rates[at].push(under_load(addr, load, || {
                 let before = control.commands_processed()?;
@@ -132,7 +143,9 @@ fn writers(
             .flat_map(|((connections, pipeline), [off, on, stalled])| {
                 [(on, "changes yes"), (stalled, "beside a stalled reader")].map(
                     |(rates, variant)| Row {
-                        name: format!("{deployment}, SET c={connections} P={pipeline}, {variant}"),
+                        name: format!(
+                            "{policy}, {deployment}, SET c={connections} P={pipeline}, {variant}"
+                        ),
                         kind: Kind::WriterRatio,
                         figure: paired_ratio(rates, off).unwrap_or_default(),
                         writes_per_s: median(off).unwrap_or_default(),
@@ -152,8 +165,8 @@ fn stall(addr: SocketAddr) -> Result<TcpStream, Error> {
 }
 
 /// The time from sending a write to getting its event, on each member of a group.
-fn delays(kevy: &KevyArgs, window: Duration) -> Result<Vec<Row>, Error> {
-    let (members, primary) = start(kevy, true, "yes")?;
+fn delays(kevy: &KevyArgs, policy: &str, window: Duration) -> Result<Vec<Row>, Error> {
+    let (members, primary) = start(kevy, (true, policy), "yes")?;
     fill(
         members
             .iter()
@@ -183,7 +196,7 @@ fn delays(kevy: &KevyArgs, window: Duration) -> Result<Vec<Row>, Error> {
             },
         );
         rows.push(Row {
-            name: format!("median delay on the {role} {name}, ms"),
+            name: format!("{policy}, median delay on the {role} {name}, ms"),
             kind: Kind::DelayMs,
             figure: median(&delays_ms).unwrap_or_default(),
             writes_per_s: seen.sets as f64 / seen.span.as_secs_f64(),
@@ -195,9 +208,8 @@ fn delays(kevy: &KevyArgs, window: Duration) -> Result<Vec<Row>, Error> {
 
 /// The events per second of a reader that follows a fast writer, counted until it has the last. Then it reads them all again.
 fn reader_rates(kevy: &KevyArgs, window: Duration) -> Result<[Row; 2], Error> {
-    let (servers, addr) = start(kevy, false, "yes")?;
     // One connection cannot write so fast if it waits for each sync.
-    Control::connect(addr)?.expect_ok(&["CONFIG", "SET", "appendfsync", "everysec"])?;
+    let (servers, addr) = start(kevy, (false, POLICIES[1]), "yes")?;
     fill(&servers[0], KEYS)?;
     let mut reader = Reader::connect(addr)?;
     let (first, begun, mut events) = (reader.cursor.clone(), Instant::now(), 0);
