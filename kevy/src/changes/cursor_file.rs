@@ -30,23 +30,17 @@ impl Place {
         }
     }
 
-    /// Reads the file. Returns `None` if it is missing or empty. Fails if the file could not be written later.
+    /// Reads the file. Returns `None` if it is missing. Fails if the file could not be written later.
     pub(super) fn load(path: &Path) -> Result<Option<Self>, String> {
         let (name, mut bytes) = (path.display(), Vec::new());
+        temporary_beside(path).map_err(|error| unwritable(path, &error))?;
         match File::open(path).and_then(|file| file.take(MOST_BYTES).read_to_end(&mut bytes)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(format!("cannot read {name}: {error}"));
-            }
-            Ok(_) | Err(_) => {
-                drop(temporary_beside(path).map_err(|error| unwritable(path, &error))?);
-            }
-        }
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| format!("cannot read {name}: {error}"))?,
+        };
         let text = String::from_utf8_lossy(&bytes);
         let mut lines = text.trim_start_matches('\u{feff}').split_whitespace();
-        let Some(first) = lines.next() else {
-            return Ok(None);
-        };
-        let cursor = parse_cursor(first).map_err(|_| {
+        let cursor = parse_cursor(lines.next().unwrap_or_default()).map_err(|_| {
             format!(
                 "{name} does not begin with a cursor. Name another file, or remove it to begin anew"
             )
@@ -89,8 +83,7 @@ fn temporary_beside(path: &Path) -> io::Result<tempfile::NamedTempFile> {
 
 fn unwritable(path: &Path, error: &io::Error) -> String {
     format!(
-        "cannot write {}: {}. Name a file in a directory that you may write to",
-        path.display(),
-        error.kind()
+        "cannot write {}: {error}. Name a file in a directory that you may write to",
+        path.display()
     )
 }

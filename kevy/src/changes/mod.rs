@@ -7,7 +7,7 @@ use crate::client::Server;
 use crate::endpoint::{Endpoint, Refusal};
 use crate::history::{Outcome, fail};
 use cursor_file::Place;
-use kevy_proto::changes::{ChangeBatch, Failure, Remedy, Rotation};
+use kevy_proto::changes::{ChangeBatch, Failure, GONE, LOST, Remedy, Rotation};
 use kevy_proto::resp::{FromReply, Reply};
 use nix::sys::signal::{SigSet, Signal};
 use std::ffi::OsString;
@@ -66,6 +66,21 @@ impl Changes {
         }
     }
 
+    /// The message for an error reply that ends the command.
+    fn explain(&self, reply: &[u8]) -> String {
+        let error = Refusal::error(String::new(), reply);
+        let is_ended = [GONE, LOST]
+            .iter()
+            .any(|code| reply.starts_with(code.as_bytes()));
+        match self.cursor_file.as_ref().filter(|_| is_ended) {
+            Some(path) => format!(
+                "{error}. To do that, remove {} and give --from 0",
+                path.display()
+            ),
+            None => error.to_string(),
+        }
+    }
+
     fn follow(&self) -> Outcome<()> {
         let stored = self
             .cursor_file
@@ -101,9 +116,11 @@ impl Follower<'_> {
         let (since, mut has_warned) = (Instant::now(), false);
         loop {
             let (servers, reply) = (self.place.members.len() + 1, self.call());
+            let mut warning = format!("{} does not answer", self.endpoint());
             let (remedy, error) = match reply {
                 Ok(Reply::Error(text)) => {
                     let error = Refusal::error(format!("{}: ", self.endpoint()), &text);
+                    warning = error.to_string();
                     (self.rotation.fail(Failure::Reply(&text), servers), error)
                 }
                 Ok(reply) => {
@@ -120,13 +137,13 @@ impl Follower<'_> {
             let is_hopeless =
                 !self.has_reached || (self.flags.no_follow && since.elapsed() > PATIENCE);
             match remedy {
-                Remedy::GiveUp(text) => return Err(Refusal::error(String::new(), &text).into()),
+                Remedy::GiveUp(text) => return Err(self.flags.explain(&text).into()),
                 Remedy::Pause if is_hopeless => return Err(error.into()),
                 Remedy::Pause => std::thread::sleep(PAUSE),
                 Remedy::AskNext => {}
             }
             if !std::mem::replace(&mut has_warned, true) {
-                eprintln!("kevy: warning: {error}; retrying");
+                eprintln!("kevy: warning: {warning}; retrying");
             }
         }
     }

@@ -62,6 +62,8 @@ fn the_command_prints_json_lines_and_resumes_from_its_file() {
 fn the_command_says_what_is_wrong() {
     let (on, off) = (server(), Spec::threads(1).durable().start());
     let [on, off] = [&on, &off].map(|server| server.port().to_string());
+    let foreign = format!("{:032x}-7", 1);
+    let files = [("notes", "some text"), ("empty", ""), ("foreign", &foreign)];
     for (words, expected) in [
         (&["--port", &*off][..], "CONFIG SET changes yes"),
         (&["--unixsocket", "absent"], "Name a running server"),
@@ -71,11 +73,19 @@ fn the_command_says_what_is_wrong() {
             "notes does not begin with a cursor",
         ),
         (
+            &["--port", &on, "--cursor-file", "empty"],
+            "empty does not begin with a cursor",
+        ),
+        (
+            &["--port", &on, "--cursor-file", "foreign"],
+            "remove foreign and give --from 0",
+        ),
+        (
             &["--port", &on, "--cursor-file", "absent/cursor"],
             "cannot write absent/cursor",
         ),
     ] {
-        let ended = run_kevy(&[&["changes"], words].concat(), &[("notes", "some text")]);
+        let ended = run_kevy(&[&["changes"], words].concat(), &files);
         assert!(
             ended.code != Some(0) && ended.stderr.contains(expected),
             "{ended:?}"

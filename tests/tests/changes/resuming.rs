@@ -163,3 +163,38 @@ fn every_member_gives_the_same_events_and_cursors() {
     assert_eq!((a.0.len(), &a), (6, &b));
     assert_eq!(a, c);
 }
+
+#[test]
+fn readers_go_on_after_the_feed_was_off_for_a_moment() {
+    let server = server();
+    run(&mut server.connect(), "SET a 1");
+    let mut reader = Reader::at(server.port(), "0", "");
+    reader.drain();
+    run_all(
+        &mut server.connect(),
+        "CONFIG SET changes no; SET b 2; CONFIG SET changes yes",
+    );
+    assert_eq!(effects(&reader.drain()), ["SET b 2"]);
+    let mut all = effects(&Reader::at(server.port(), "0", "").drain());
+    all.sort();
+    assert_eq!(all, ["FLUSHALL", "SET a 1", "SET b 2"]);
+}
+
+#[test]
+fn a_replica_whose_primary_has_the_feed_off_does_not_claim_to_have_nothing_new() {
+    let primary = Node::primary(2, ON);
+    let replica = Node::replica_of(&primary, ON);
+    await_same(&primary, &replica);
+    let cursor = Reader::now(replica.port(), "").cursor;
+    run_all(&mut primary.connect(), "CONFIG SET changes no; SET k 1");
+    await_same(&primary, &replica);
+    for (cursor, options) in [(&*cursor, ""), (&cursor, "BLOCK 0"), ("0", "")] {
+        let error = Reader::at(replica.port(), cursor, options)
+            .call()
+            .unwrap_err();
+        assert!(
+            error.starts_with("TRYAGAIN") && error.ends_with("the primary has changes yes"),
+            "{error}"
+        );
+    }
+}

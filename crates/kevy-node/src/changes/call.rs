@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 pub(super) const HIDDEN: ErrorReply =
     ErrorReply::text("TRYAGAIN a full sync is replacing this server's keys. Use another member");
 const CUT_OFF: &str = "TRYAGAIN this server is not up to date with a primary. Use another member";
-const NO_COMMIT_POINT: &str = "TRYAGAIN this server does not know which writes are committed. If that lasts, check that the primary has changes yes";
+const NO_COMMIT_POINT: &str = "TRYAGAIN this server does not know whether its latest writes are committed. If that lasts, check that the primary has changes yes";
 const AHEAD: &str =
     "TRYAGAIN this server does not have the cursor's place yet. Use another member, or the primary";
 const NO_SNAPSHOT: &str =
@@ -251,6 +251,10 @@ impl Call {
         }
         if !view.is_current && !is_readable {
             return self.stall(CUT_OFF, now);
+        }
+        // An empty reply would claim that the reader has everything, although the commit point may have stopped for good.
+        if !is_readable && committed < view.last && !(is_over && has_all) {
+            return self.stall(NO_COMMIT_POINT, now);
         }
         self.stalled_since = None;
         if is_over {

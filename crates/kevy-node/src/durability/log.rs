@@ -35,7 +35,7 @@ pub(crate) struct Log {
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
-    /// With `changes yes`: the start of the last segment in which the replication position was logged.
+    /// Once `changes` has been on: the start of the last segment in which the replication position was logged.
     positioned_segment: Option<u64>,
     /// The acknowledgements of replicas that replies wait for, if any are required.
     pub(super) replicated: Option<Replicated>,
@@ -143,7 +143,8 @@ impl Log {
             AppendFsync::Everysec => SyncPolicy::EverySecond,
             AppendFsync::No => SyncPolicy::Never,
         });
-        self.positioned_segment = has_feed.then(|| self.positioned_segment.unwrap_or(u64::MAX));
+        // Positions are logged on after the feed is turned off, so that its readers can go on if it comes back.
+        self.positioned_segment = self.positioned_segment.or(has_feed.then_some(u64::MAX));
     }
 
     /// Logs the replication position if the next entry is the first of its segment, so that a reader of changes can begin there.

@@ -103,7 +103,7 @@ impl Shard {
         loop {
             let (request, caller) = self.lifecycle.directory_jobs.waiting.pop_front()?;
             if request == DirectoryRequest::Log(false) && self.replication.is_some() {
-                let reason = "replication needs the log, and this server replicates or has done so since its start; restart it, and switch the log off before a replica connects";
+                let reason = "replication needs the log, and this server has replicated or served CHANGES since its start; restart it, and switch the log off before a replica or a reader connects";
                 if let Some(caller) = caller {
                     self.reply(caller, Answer::Failed(failed("appendonly", reason)));
                 }
