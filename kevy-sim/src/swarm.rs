@@ -286,9 +286,10 @@ impl Options {
         self.drift_ppm = 0;
         let mut cluster = ClusterOptions::draw(&mut rng, faulty);
         cluster.vary_settings(&mut Rng::from_seed(self.seed ^ 0xdefa));
-        cluster.has_feed = self.seed >= crate::cluster::FIRST_FEED_SEED && self.seed % 5 < 3;
         self.shards = self.shards.max(cluster.aim.shards_min());
         self.socket_bytes = self.socket_bytes.min(cluster.aim.socket_bytes_max());
+        self.cluster = Some(cluster);
+        cluster.has_feed = crate::cluster::has_feed(&self);
         self.cluster = Some(cluster);
         if faulty {
             self.faults.loss_permille = pick(&mut rng, &[0, 0, 10, 100]);

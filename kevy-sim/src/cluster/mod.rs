@@ -32,6 +32,7 @@ mod words;
 
 pub use aims::Aim;
 pub use feed::FIRST_FEED_SEED;
+pub(crate) use feed::has_feed;
 pub use mutants::{MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
 pub use options::ClusterOptions;
 pub(crate) use options::MEMBERS_MAX;

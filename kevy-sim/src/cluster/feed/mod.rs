@@ -9,7 +9,7 @@ use super::clients::Visitor;
 use crate::checks::Violation;
 use crate::members::{AWAY, Scene};
 use crate::reply::{Reply, Request, request};
-use crate::swarm::pick;
+use crate::swarm::{Options, pick};
 use crate::world::{simulated_time, sleep, spawn};
 pub(super) use commits::Commits;
 use kevy_proto::changes::{Change, ChangeBatch, Cursor, GONE, LOST};
@@ -28,6 +28,14 @@ const FIRST_NUMBER: u32 = 40;
 const PREFIXES: [&str; 3] = ["own", "account", super::queue::LISTS[0]];
 /// How long a reader may take to catch up, once all members are the same.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(100);
+
+/// Whether the cluster of this seed has readers. Those with mishaps, a changing configuration or an orchestrator have other clients.
+pub(crate) fn has_feed(options: &Options) -> bool {
+    let has_other_clients = crate::mishaps::is_chosen(options)
+        || crate::changes::is_chosen(options)
+        || crate::members::has_orchestrator(options);
+    options.seed >= FIRST_FEED_SEED && options.seed % 5 < 3 && !has_other_clients
+}
 
 #[derive(Default)]
 pub(super) struct Readers(RefCell<Vec<Reader>>);
