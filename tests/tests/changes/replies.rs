@@ -234,6 +234,22 @@ fn the_number_of_calls_is_bounded_and_a_closed_one_frees_its_place() {
 }
 
 #[test]
+fn a_connection_that_reads_no_replies_gets_no_more_events() {
+    let server = server();
+    let (mut writer, cursor) = (server.connect(), Reader::now(server.port(), "").cursor);
+    writer.ask(&["SET", "k", &"v".repeat(1 << 20)]);
+    let mut stalled = server.connect();
+    stalled
+        .send(&request(&["CHANGES", &cursor]).repeat(200))
+        .unwrap();
+    stalled.send(&request(&["SET", "done", "1"])).unwrap();
+    poll(|| (writer.run("EXISTS done").integer() == 1).then_some(())).unwrap();
+    let answered = (0..200).filter(|_| stalled.read().unwrap().as_items().is_some());
+    let count = answered.count();
+    assert!((1..50).contains(&count), "{count}");
+}
+
+#[test]
 fn a_readers_lag_is_shown_until_it_has_caught_up() {
     let node = Node::standalone(2, ON);
     let mut reader = Reader::now(node.port(), "");

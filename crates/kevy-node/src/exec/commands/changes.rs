@@ -18,6 +18,8 @@ use std::time::Duration;
 const USUAL_COUNT: usize = 1000;
 /// Each key is compared with every prefix.
 const MOST_PREFIXES: usize = 1024;
+/// A connection with more unread output gets no further events, so that a stalled reader costs neither memory nor work.
+const MOST_UNREAD_BYTES: usize = 4 << 20;
 /// A longer `BLOCK` is shortened to this, so that its end can be computed.
 const LONGEST_BLOCK: Duration = Duration::from_hours(24 * 365);
 
@@ -68,6 +70,11 @@ fn changes(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut Byt
         return Err(ErrorReply::Other(text.into()));
     }
     shard.refusal_of_changes().map_or(Ok(()), Err)?;
+    if session.replies.len_bytes() > MOST_UNREAD_BYTES {
+        return Err(ErrorReply::text(
+            "TRYAGAIN this connection has not read its earlier replies",
+        ));
+    }
     let progress = session
         .changes
         .get_or_insert_with(|| shard.shared.change_lags.add());
