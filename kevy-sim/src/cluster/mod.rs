@@ -193,6 +193,7 @@ impl Scene for Play {
     fn prepare(stage: &Stage<Self>) {
         for disk in stage.nodes.iter().flat_map(|node| &node.disk) {
             stage.play.crash_points.add_member(&disk.tripwire);
+            stage.play.commits.add_member(disk);
         }
     }
 
@@ -213,10 +214,7 @@ impl Scene for Play {
                 .record(self.bystanders.borrow_mut().see_event(member, event, at));
             self.crash_points
                 .see_event(member, self.observer.role(member), event);
-            if let Err(violation) = self
-                .commits
-                .see_event((member, self.options().members), event)
-            {
+            if let Err(violation) = self.commits.see_event(member, event) {
                 self.accuse(violation);
             }
         }

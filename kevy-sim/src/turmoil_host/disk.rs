@@ -139,6 +139,10 @@ impl SimulatedDisk {
         (self.sickness.get()).is_some_and(|(_, until)| simulated_time() < until + span)
     }
 
+    pub(crate) fn was_full_within(&self, span: Duration) -> bool {
+        self.was_sick_within(span) && matches!(self.sickness.get(), Some((Sickness::Full, _)))
+    }
+
     pub(super) fn hung_until(&self) -> Duration {
         let hung = self.sickness.get().filter(|(of, _)| *of == Sickness::Hung);
         hung.map_or(Duration::ZERO, |(_, until)| until)
