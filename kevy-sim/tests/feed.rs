@@ -19,6 +19,11 @@ fn readers_of_changes_see_each_surviving_effect_once(tier: Tier) {
 in_both_tiers!(readers_of_changes_see_each_surviving_effect_once);
 
 #[test]
+fn a_reader_of_all_keys_begins_again_if_a_full_disk_has_taken_the_log_after_its_snapshot() {
+    seeds::run(&Options::from_seed(2_300_014_025, None).with_cluster());
+}
+
+#[test]
 fn a_feed_that_may_show_undone_writes_is_found() {
     let names = ["unsynced-commit", "inherited-commit", "uncommitted-changes"];
     mutants::catch(with_feed, SEEDS, &names.map(mutants::named));

@@ -190,6 +190,11 @@ impl Call {
         self.cursor = cursor;
         self.report_progress();
         let obstacle = obstacle?;
+        // The log after a snapshot may be gone before the reader has come to it. A reader of all keys then begins again.
+        if obstacle.is_lasting() && matches!(self.request.cursor, Cursor::Snapshot(_)) {
+            self.cursor = Cursor::Start;
+            return None;
+        }
         Some(match &obstacle {
             Obstacle::NeedsSnapshot(_) => return None,
             Obstacle::Uncommitted(offset) => {
