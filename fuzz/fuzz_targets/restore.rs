@@ -23,6 +23,8 @@ const KINDS: u8 = 28;
 const MODULE: u8 = 7;
 /// No readable kind has this number. It stands for the first chunk of `BF.SCANDUMP`.
 const FILTER_HEADER: u8 = 6;
+/// The mark of what kevy appends to a stream in a payload.
+const EXTENSION: &[u8] = b"kevy-stream";
 /// A compressed byte may become 88, and each two bytes of these an element with a place in a table.
 const GROWTH: usize = 88 * 64;
 const CONSTANT_BYTES: usize = 64 * 1024;
@@ -34,7 +36,7 @@ fuzz_target!(|data: &[u8]| {
     let (kind, version) = match first % (KINDS + 1) {
         KINDS => (Some(Kind::HashDeadlinesValkey), 80),
         FILTER_HEADER => return check_filter_header(body),
-        MODULE => return check_module(body),
+        MODULE => return check_if_accepted(&payload::seal([&[MODULE], body].concat(), 14)),
         byte => (Kind::from_byte(byte), 14),
     };
     let Some(kind) = kind else {
@@ -44,15 +46,21 @@ fuzz_target!(|data: &[u8]| {
     let decoded = decode(kind, &mut Reader::new(body), &LOW_LIMITS);
     let allocated = region.change().bytes_allocated;
     assert!(allocated <= GROWTH * body.len() + CONSTANT_BYTES);
-    if decoded.is_some() {
-        check(&payload::seal([&[kind.to_byte()], body].concat(), version));
+    if decoded.is_none() {
+        return;
+    }
+    let payload = payload::seal([&[kind.to_byte()], body].concat(), version);
+    // `decode` has not looked at the extension, so `RESTORE` may still refuse that.
+    if body.windows(EXTENSION.len()).any(|it| it == EXTENSION) {
+        check_if_accepted(&payload);
+    } else {
+        check(&payload);
     }
 });
 
-fn check_module(body: &[u8]) {
-    let payload = payload::seal([&[MODULE], body].concat(), 14);
-    if restore(&mut Engine::new(), &payload) == b"+OK\r\n" {
-        check(&payload);
+fn check_if_accepted(payload: &[u8]) {
+    if restore(&mut Engine::new(), payload) == b"+OK\r\n" {
+        check(payload);
     }
 }
 
